@@ -85,7 +85,7 @@ def _write(stream: TextIO, text: str) -> OSError | None:
 def _print_error(problem: str, hint: str) -> None:
     text = f"keel: error: {problem}\nkeel: hint: {hint}\n"
     try:
-        from keel import wrapping
+        from keel.text import wrapping
 
         text = wrapping.for_stream(text, sys.stderr)
     except (ImportError, OSError):
@@ -116,7 +116,7 @@ def _report(error: Any) -> int:
     """
     import traceback
 
-    if hasattr(error, "remedy"):  # a KeelError, but keel.errors itself may have failed to load
+    if hasattr(error, "remedy"):  # a KeelError, but its module may have failed to load
         _print_error(error.summary(), error.remedy())
         return int(error.exit)
     if {"-v", "--verbose"} & set(sys.argv):

@@ -7,7 +7,6 @@ import sys
 from pathlib import Path
 
 from keel.entrypoints.composition_root import compose, newest_client_files
-from keel.errors import KeelError
 from keel.mesh.etcdclient import ClientFiles
 from keel.mesh.invite.messages import EtcdPart
 from keel.mesh.invite.token import Token, parse_token
@@ -15,8 +14,9 @@ from keel.mesh.lifecycle.joiner import Joined
 from keel.mesh.membership.members import Member
 from keel.mesh.node import spec_file, store
 from keel.mesh.node.store import Identity, Node
-from keel.paths import Paths
+from keel.places.paths import Paths
 from keel.ports import Host
+from keel.results.errors import KeelError
 from keel.spec.model import Spec
 
 __all__ = [

@@ -7,7 +7,6 @@ from types import SimpleNamespace
 
 from msgspec import Struct
 
-from keel import record_types
 from keel.mesh.channel.messages import MESSAGE_KIND, Message
 from keel.mesh.invite.invite_state import Claim, InvitePhase, InviteState, new_invite
 from keel.mesh.invite.messages import JoinRequest, seal_request
@@ -16,7 +15,17 @@ from keel.mesh.membership import dsse
 from keel.mesh.membership.addressing import prefix_of
 from keel.mesh.membership.key_pairs import SigningPair, WgPair, signing_pair, wg_pair
 from keel.mesh.membership.members import View
-from keel.types import Capability, Endpoint, Fingerprint, InviteId, MeshId, NodeName, Nonce, Secret
+from keel.values import record_types
+from keel.values.types import (
+    Capability,
+    Endpoint,
+    Fingerprint,
+    InviteId,
+    MeshId,
+    NodeName,
+    Nonce,
+    Secret,
+)
 
 NOW = datetime(2026, 5, 4, 12, 0, 0, tzinfo=UTC)
 MESH = MeshId("00112233445566778899aabbccddeeff")

@@ -7,8 +7,8 @@ from keel.mesh.membership.key_pairs import KEY_BYTES, wg_pair
 from keel.mesh.membership.records import BALLOT, VOTE, Ballot, Removal, Vote
 from keel.mesh.membership.resolver import resolve
 from keel.mesh.node import store
-from keel.record_types import fields_of
-from keel.types import Secret
+from keel.values.record_types import fields_of
+from keel.values.types import Secret
 
 
 def new_vote(roster, pair, subject, *, now, nonce):

@@ -25,8 +25,8 @@ from keel.mesh.membership.records import (
     Vote,
 )
 from keel.mesh.membership.validation import VerifiedRecord, read
-from keel.record_types import replace
-from keel.types import (
+from keel.values.record_types import replace
+from keel.values.types import (
     Capability,
     Fingerprint,
     MeshId,

@@ -6,7 +6,7 @@ from typing import TypeVar
 
 import pytest
 
-from keel.errors import KeelError, PeerError, PkiRejected, Refused
+from keel.results.errors import KeelError, PeerError, PkiRejected, Refused
 
 E = TypeVar("E", bound=KeelError)
 

@@ -21,7 +21,7 @@ from multiprocessing.connection import Connection
 from types import SimpleNamespace
 from typing import Any
 
-from keel import codec
+from keel.formats import codec
 from keel.mesh.channel import broadcast, exchange, messages
 from keel.mesh.channel.exchange import HelloAnswer, RosterAnswer, RosterRequest
 from keel.mesh.channel.messages import Answered, Message, Reply
@@ -29,7 +29,7 @@ from keel.mesh.membership import dsse, roster
 from keel.mesh.membership.roster import Roster
 from keel.system.channel_client import HttpChannel
 from keel.system.clock import SystemClock
-from keel.types import Nonce, SigningKey
+from keel.values.types import Nonce, SigningKey
 from tests.factories_mesh import Mesh, key, pair
 
 MEMBERS = (3, 30, 200)

@@ -14,8 +14,8 @@ from pathlib import Path
 from keel.mesh.membership import roster
 from keel.mesh.membership.trust_store import TrustStore
 from keel.mesh.node import spec_file, store
-from keel.record_types import replace
-from keel.types import Capability, Secret
+from keel.values.record_types import replace
+from keel.values.types import Capability, Secret
 from tests import scale
 from tests.factories_mesh import Mesh, hashed, seal
 from tests.flow.commands import document

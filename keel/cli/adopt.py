@@ -10,7 +10,7 @@ from keel.mesh.membership.members import join_names
 from keel.mesh.node import spec_file, store
 from keel.mesh.wireguard.wgconf import FULL_PACKET
 from keel.ports import Host
-from keel.record_types import fields_of
+from keel.values.record_types import fields_of
 
 SHOWN_KEY_CHARACTERS = 8
 RETIRING = '"Retire wg0" in /usr/share/doc/keel/docs/install.md'

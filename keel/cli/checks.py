@@ -4,10 +4,10 @@ from collections.abc import Sequence
 
 from keel.cli import render
 from keel.cli.command_types import Report, argument, flag, reads, report
-from keel.errors import Exit
 from keel.mesh.monitoring.deciding.check_results import CheckResult, failing
 from keel.mesh.monitoring.observing import check_runner
 from keel.ports import Host, attempts
+from keel.results.errors import Exit
 
 WAIT_PAUSE_SECONDS = 2.0
 NO_CHECKS = "Nothing to do: /etc/keel/checks.d has no checks."

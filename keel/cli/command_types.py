@@ -12,8 +12,8 @@ from typing import Any
 
 from msgspec import Struct
 
-from keel import codec
-from keel.errors import Exit
+from keel.formats import codec
+from keel.results.errors import Exit
 
 NOTHING_TO_DO = "Nothing to do."
 

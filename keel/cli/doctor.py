@@ -2,10 +2,9 @@
 
 from collections.abc import Iterator, Sequence
 
-from keel import codec
 from keel.cli import render
 from keel.cli.command_types import Report, changes, flag, report
-from keel.errors import Exit
+from keel.formats import codec
 from keel.mesh.doctor import examination
 from keel.mesh.doctor.examination import Diagnosis
 from keel.mesh.doctor.findings import FROM_STATUS, Check
@@ -16,7 +15,8 @@ from keel.mesh.monitoring.problems.codes import Code
 from keel.mesh.monitoring.problems.problem import Problem
 from keel.mesh.node import clock_check, store
 from keel.ports import Host
-from keel.record_types import fields_of
+from keel.results.errors import Exit
+from keel.values.record_types import fields_of
 
 NOT_IN_MESH = "This node is not in a mesh, so only the local checks ran."
 FINDING_FIELDS = ("code", "text", "evidence", "remedy", "next", "caused_by", "is_advice")

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from keel.cli.command_types import Argument, Entry, Group
-from keel.wrapping import wrap
+from keel.text.wrapping import wrap
 
 MIN_COLUMNS = 40
 MAX_COLUMNS = 100  # longer lines are hard to read

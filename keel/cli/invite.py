@@ -5,10 +5,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime, timedelta
 from typing import Any
 
-from keel import codec
 from keel.cli import render
 from keel.cli.command_types import Report, argument, changes, either, flag, report
-from keel.errors import UsageError
+from keel.formats import codec
 from keel.mesh import etcd_hooks
 from keel.mesh.invite import files, invite_state
 from keel.mesh.invite.invite_state import InviteState
@@ -24,9 +23,10 @@ from keel.mesh.membership.members import join_names, name_of
 from keel.mesh.node import spec_file, store, units
 from keel.mesh.reconcile import received
 from keel.ports import Deadline, Host
+from keel.results.errors import UsageError
 from keel.spec.host_names import is_host_name, parse_host_name
 from keel.spec.model import Spec
-from keel.types import Endpoint, NodeName
+from keel.values.types import Endpoint, NodeName
 
 DEFAULT_LIFE = "24h"
 UNITS = {

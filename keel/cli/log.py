@@ -7,10 +7,9 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from datetime import datetime
 
-from keel import codec
 from keel.cli import render, times
 from keel.cli.command_types import Report, argument, reads, report
-from keel.errors import UsageError
+from keel.formats import codec
 from keel.mesh.membership.members import call_old
 from keel.mesh.membership.records import KeyRemoval, Removal
 from keel.mesh.monitoring.alerting import command_log, history, timeline
@@ -20,7 +19,8 @@ from keel.mesh.monitoring.observing import status
 from keel.mesh.node import spec_file, store
 from keel.mesh.node.store import Node
 from keel.ports import Host
-from keel.record_types import fields_of, replace
+from keel.results.errors import UsageError
+from keel.values.record_types import fields_of, replace
 
 HINTS = (
     "hint: with -v, the log also shows who ran which command",

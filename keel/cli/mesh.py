@@ -7,7 +7,6 @@ from typing import Any
 
 from keel.cli import invite, prompt, recovery_key, remove, render, spec_copy
 from keel.cli.command_types import Report, absolute, argument, changes, either, flag, report
-from keel.errors import KeelError
 from keel.mesh import etcd_hooks
 from keel.mesh.etcd.cluster import quorum_policy
 from keel.mesh.invite.token import Token
@@ -27,10 +26,11 @@ from keel.mesh.monitoring.alerting import notify
 from keel.mesh.node import self_record, spec_file, store
 from keel.mesh.reconcile.repair import retry
 from keel.mesh.recovery import first_key, key as recovery_keys, rollout
-from keel.outcome import Done, Plan
 from keel.ports import Host
-from keel.record_types import fields_of, replace
+from keel.results.errors import KeelError
+from keel.results.outcome import Done, Plan
 from keel.spec.model import Spec
+from keel.values.record_types import fields_of, replace
 
 _SIGNER = "this node is the signer: it has the only key that can issue etcd's certificates"
 _NO_RECOVERY_KEY = (

@@ -22,11 +22,11 @@ from typing import Any, NoReturn
 from msgspec import Struct
 
 import keel
-from keel import wrapping
 from keel.cli import docs, help_text, suggest
 from keel.cli.command_types import Command, Entry, Group, absolute
 from keel.cli.values import READERS, UNSET_VARIABLE, read_word
-from keel.errors import UsageError
+from keel.results.errors import UsageError
+from keel.text import wrapping
 
 OPTION_HELP_COLUMN = 24
 INDENT = 2  # argparse indents the text below a heading

@@ -14,13 +14,14 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO
 
-from keel import rule_names, wrapping
 from keel.cli import parser, values
-from keel.errors import Refused, UsageError
 from keel.mesh.invite import token
 from keel.ports import Console
-from keel.text_input import decode_text
-from keel.types import Secret
+from keel.results import rule_names
+from keel.results.errors import Refused, UsageError
+from keel.text import wrapping
+from keel.text.text_input import decode_text
+from keel.values.types import Secret
 
 MAX_FILE_BYTES = 256 * 1024  # room for the longest passphrase, in any encoding
 ANSWER_COLUMNS = 4  # room for " yes" after a question

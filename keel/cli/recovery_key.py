@@ -3,14 +3,14 @@
 import re
 from pathlib import Path
 
-from keel import codec
 from keel.cli import next_steps
 from keel.cli.command_types import Report, absolute, argument, changes, either, flag, report
-from keel.errors import UsageError
+from keel.formats import codec
 from keel.mesh.membership.members import Member, join_names
 from keel.mesh.node import spec_file, store
 from keel.mesh.recovery import key as recovery_keys, rollout
 from keel.ports import Host
+from keel.results.errors import UsageError
 from keel.spec.recipient import Format, format_for, parse_recipient
 
 _KEY_TEXT = re.compile(r"/age1\w{58}$|/AGE-SECRET-KEY-|/ssh-\w+ AAAA")

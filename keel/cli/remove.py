@@ -7,7 +7,6 @@ from pathlib import Path
 
 from keel.cli import next_steps, prompt, render
 from keel.cli.command_types import Report, absolute, argument, changes, flag, report
-from keel.errors import Exit, Refused
 from keel.mesh.etcd.cluster import quorum_policy
 from keel.mesh.lifecycle import removal_policy, remove as remove_flow, stolen as stolen_flow
 from keel.mesh.membership import commands
@@ -15,9 +14,10 @@ from keel.mesh.membership.members import join_names
 from keel.mesh.node import pending_change, spec_file, store
 from keel.mesh.node.pending_change import Means
 from keel.mesh.recovery import key as recovery_key
-from keel.outcome import Incomplete, Plan
 from keel.ports import Host
-from keel.remedy import documents
+from keel.results.errors import Exit, Refused
+from keel.results.outcome import Incomplete, Plan
+from keel.results.remedy import documents
 
 CONSENTS = (
     flag(

@@ -6,12 +6,12 @@ from collections.abc import Iterable, Mapping, Sequence
 from itertools import zip_longest
 from typing import Any, TextIO
 
-from keel import wrapping
 from keel.cli.command_types import Color, Line, Report, Span, report
-from keel.errors import KeelError, PeerError, Refused
-from keel.outcome import Plan, Waiting
-from keel.record_types import fields_of
-from keel.remedy import documents
+from keel.results.errors import KeelError, PeerError, Refused
+from keel.results.outcome import Plan, Waiting
+from keel.results.remedy import documents
+from keel.text import wrapping
+from keel.values.record_types import fields_of
 
 MAX_TEXT = 1000
 MAX_COMMANDS_IN_LINE = 2

@@ -6,12 +6,11 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from functools import cache, partial
 from pathlib import Path
 
-from keel import codec
 from keel.cli import next_steps, prompt, render
 from keel.cli.command_types import Report, absolute, argument, changes, flag, report
 from keel.cli.help_text import special
 from keel.cli.invite import token_rows
-from keel.errors import Exit, Refused, UsageError
+from keel.formats import codec
 from keel.mesh.etcd.signer import export as signer_export, state as signer_state
 from keel.mesh.etcdstate import exposed_root
 from keel.mesh.etcdstate.signer import signer_member
@@ -27,7 +26,8 @@ from keel.mesh.replace.replace import Replaced
 from keel.mesh.replace.successor_first import LostRelay
 from keel.mesh.replace.survey import Order, Survey
 from keel.ports import Host
-from keel.remedy import documents
+from keel.results.errors import Exit, Refused, UsageError
+from keel.results.remedy import documents
 from keel.spec import sharing
 from keel.spec.model import Spec
 

@@ -4,12 +4,12 @@ from collections.abc import Iterator, Sequence
 
 from keel.cli import render
 from keel.cli.command_types import Report, changes, report
-from keel.errors import Exit
 from keel.mesh.node import spec_file
 from keel.mesh.reach import host_names_lookup
 from keel.mesh.reach.host_names_lookup import Resolved
 from keel.ports import Host
-from keel.record_types import replace
+from keel.results.errors import Exit
+from keel.values.record_types import replace
 
 NO_NAMES = "Nothing to do: this node knows no endpoint with a host name."
 

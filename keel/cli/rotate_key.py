@@ -3,9 +3,9 @@
 from keel.cli.command_types import Report, changes, report
 from keel.mesh.lifecycle import rekey
 from keel.mesh.node import spec_file
-from keel.outcome import Incomplete
 from keel.ports import Host
-from keel.record_types import fields_of
+from keel.results.outcome import Incomplete
+from keel.values.record_types import fields_of
 
 NEW_BACKUP = (
     "hint: if you back up this machine's disk, create a new backup. A disk that is restored from an"

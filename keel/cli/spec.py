@@ -8,15 +8,15 @@ from typing import Any
 
 from keel.cli import remove, render
 from keel.cli.command_types import NOTHING_TO_DO, Report, argument, changes, reads, report
-from keel.errors import DiskTrouble, Exit, KeelError, NotRoot, SpecError
 from keel.mesh.etcd.local import data_copy
 from keel.mesh.node import hosts_file, pending_change, sandbox, spec_file, store
 from keel.mesh.reconcile import apply as apply_flow, diff as differences, settings_table, spec_plan
 from keel.mesh.reconcile.settings_table import Setting, Source
-from keel.outcome import Done
 from keel.ports import Host
-from keel.record_types import fields_of, replace
+from keel.results.errors import DiskTrouble, Exit, KeelError, NotRoot, SpecError
+from keel.results.outcome import Done
 from keel.spec import model, parse
+from keel.values.record_types import fields_of, replace
 
 ETCD_FILES = ("etcd.unit", "etcd.files")
 SOURCES = {

@@ -5,15 +5,15 @@ from collections.abc import Iterator
 
 from keel.cli import prompt, render, spec as spec_commands
 from keel.cli.command_types import Report, argument, changes, flag, report
-from keel.errors import Exit, KeelError, Refused
 from keel.mesh.membership import members
 from keel.mesh.membership.members import Member
 from keel.mesh.node import store
 from keel.mesh.reconcile import copy_settings
 from keel.mesh.reconcile.copy_settings import Proposal
 from keel.ports import Host
-from keel.record_types import fields_of, replace
+from keel.results.errors import Exit, KeelError, Refused
 from keel.spec.model import DirectoryCopy
+from keel.values.record_types import fields_of, replace
 
 
 @changes(

@@ -5,7 +5,6 @@ import gc
 from collections.abc import Iterator
 from pathlib import Path
 
-from keel import codec
 from keel.cli import status_details
 from keel.cli.command_types import (
     Answer,
@@ -20,7 +19,7 @@ from keel.cli.command_types import (
     reads,
 )
 from keel.cli.status_text import status_lines
-from keel.errors import Exit, UsageError
+from keel.formats import codec
 from keel.mesh.etcdstate.state import State
 from keel.mesh.monitoring.deciding import readiness
 from keel.mesh.monitoring.deciding.status_document import ClusterStatus, Status, summarize, to_json
@@ -29,7 +28,8 @@ from keel.mesh.monitoring.observing import status as status_flow
 from keel.mesh.node import self_record, spec_file
 from keel.mesh.reconcile import spec_plan
 from keel.ports import Host, attempts
-from keel.record_types import replace
+from keel.results.errors import Exit, UsageError
+from keel.values.record_types import replace
 
 WATCH_SECONDS = 5.0
 WAIT_PAUSE_SECONDS = 2.0

@@ -3,8 +3,8 @@
 from collections.abc import Iterable, Iterator
 from ipaddress import IPv4Address
 
-from keel import codec
 from keel.cli import render
+from keel.formats import codec
 from keel.mesh.etcd.cluster.member_list import Source
 from keel.mesh.etcd.rotation.phases import RotationPhase, RotationSummary
 from keel.mesh.etcdstate.bootstraps import BOOTSTRAP_SIZE

@@ -8,7 +8,6 @@ import sys
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import combinations
 
-from keel import wrapping
 from keel.cli import render, status_details
 from keel.cli.command_types import Color, Line, Span
 from keel.mesh.membership.members import join_names
@@ -24,6 +23,7 @@ from keel.mesh.monitoring.deciding.verdict import (
 )
 from keel.mesh.monitoring.problems.problem import Problem, Severity
 from keel.mesh.reach.tolerance import LinkKind
+from keel.text import wrapping
 
 COLUMNS = 80
 HEADERS = ("NAME", "STATE", "PATH", "RTT", "ETCD", "ROLE")

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Mapping, Sequence
 
 from keel.cli.command_types import Group
-from keel.errors import UsageError
+from keel.results.errors import UsageError
 
 SIMILAR = 0.6
 """difflib's cutoff for a command of the same group."""

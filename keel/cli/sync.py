@@ -4,15 +4,15 @@ from collections.abc import Sequence
 
 from keel.cli.command_types import Report, argument, changes, report
 from keel.cli.values import read_name
-from keel.errors import UsageError
 from keel.mesh.node.spec_file import read_or_recover
 from keel.mesh.reconcile import sync as sync_flow
 from keel.mesh.reconcile.repair import retry
 from keel.mesh.reconcile.sync import Synced
-from keel.outcome import Done, Incomplete
 from keel.ports import Host
-from keel.record_types import fields_of, replace
-from keel.types import Endpoint
+from keel.results.errors import UsageError
+from keel.results.outcome import Done, Incomplete
+from keel.values.record_types import fields_of, replace
+from keel.values.types import Endpoint
 
 
 @changes(

@@ -16,7 +16,6 @@ from functools import partial
 from ipaddress import IPv6Address
 
 from keel.entrypoints.composition_root import compose
-from keel.errors import KeelError
 from keel.mesh import etcd_hooks
 from keel.mesh.channel import worker_api
 from keel.mesh.etcd import ids as etcd_ids
@@ -27,10 +26,11 @@ from keel.mesh.reach.path_finder import PathFinder
 from keel.mesh.reach.path_policy import CHECK_SECONDS
 from keel.mesh.wireguard.firewall import invite_range
 from keel.ports import Host, Units, WorkerCall
-from keel.record_types import replace
+from keel.results.errors import KeelError
 from keel.system import dead_tcp
 from keel.system.channel_server import ChannelServer, inherited_sockets
 from keel.system.worker_server import WorkerClient, WorkerUnits
+from keel.values.record_types import replace
 
 log = logging.getLogger(__name__)
 

@@ -11,11 +11,11 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from typing import TextIO
 
-from keel import wrapping
 from keel.cli import help_text, parser, render
 from keel.cli.command_tree import TREE
 from keel.cli.command_types import RESUME, Group, Report
-from keel.errors import (
+from keel.ports import Host, Locks
+from keel.results.errors import (
     DeadlinePassed,
     Exit,
     KeelError,
@@ -24,9 +24,9 @@ from keel.errors import (
     UsageError,
     after_change,
 )
-from keel.outcome import Plan, Planned
-from keel.ports import Host, Locks
-from keel.record_types import replace
+from keel.results.outcome import Plan, Planned
+from keel.text import wrapping
+from keel.values.record_types import replace
 
 SIGINT_STATUS = 128 + 2
 SIGPIPE_STATUS = 128 + 13

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, TextIO
 
 from keel.mesh.etcdstate.numbered import newest_complete
-from keel.paths import Paths
+from keel.places.paths import Paths
 from keel.ports import Host
 from keel.ports.snapshots import SnapshotContent
 from keel.system.channel_client import HttpChannel
@@ -26,7 +26,7 @@ from keel.system.snapshot_etcd import SnapshotEtcd
 from keel.system.snapshots import SnapshotDisk
 from keel.system.systemd import Systemd
 from keel.system.wireguard import WireGuardTools
-from keel.types import LOCALHOST
+from keel.values.types import LOCALHOST
 
 if TYPE_CHECKING:
     from ipaddress import IPv6Address

@@ -12,7 +12,7 @@ from keel.mesh.etcd.local.start_guard import PeerChecks, guard
 from keel.mesh.etcdclient import those_with_leader
 from keel.mesh.reconcile.repair.retry import run_with_repair
 from keel.mesh.reconcile.start_query import ask_members
-from keel.paths import Paths
+from keel.places.paths import Paths
 
 LEADER_SECONDS = 6.0
 """A first connection takes four round trips of 250 ms. A lost packet adds one to three seconds."""

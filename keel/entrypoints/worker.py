@@ -19,17 +19,17 @@ from keel.cli import render, sync as sync_command
 from keel.cli.command_types import Report
 from keel.cli.etcd import tend as tend_command
 from keel.entrypoints.composition_root import compose
-from keel.errors import KeelError
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.handlers import worker
 from keel.mesh.node import self_record, spec_file, store
 from keel.mesh.reconcile import sync, tend
 from keel.mesh.reconcile.repair import retry
+from keel.places.unit_names import SYNC_UNIT, TEND_UNIT
 from keel.ports import Host, Units
-from keel.record_types import replace
+from keel.results.errors import KeelError
 from keel.system.channel_server import inherited_sockets
 from keel.system.worker_server import WorkerServer
-from keel.unit_names import SYNC_UNIT, TEND_UNIT
+from keel.values.record_types import replace
 
 
 def run() -> int:

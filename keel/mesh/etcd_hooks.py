@@ -10,8 +10,7 @@ import contextlib
 
 from msgspec import Struct
 
-from keel import codec
-from keel.errors import KeelError, LockHeld
+from keel.formats import codec
 from keel.mesh.etcd.ca import enrol, signing
 from keel.mesh.etcd.cluster import bootstrap
 from keel.mesh.etcd.local import service as local_etcd
@@ -32,10 +31,11 @@ from keel.mesh.monitoring.alerting import own_health
 from keel.mesh.node import self_record, store
 from keel.mesh.node.store import Node
 from keel.mesh.reconcile import tend
-from keel.outcome import Result
 from keel.ports import Host
+from keel.results.errors import KeelError, LockHeld
+from keel.results.outcome import Result
 from keel.spec.model import Spec
-from keel.types import Capability
+from keel.values.types import Capability
 
 
 def handlers() -> Handlers:

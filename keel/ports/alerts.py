@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from enum import StrEnum
 from typing import Protocol
 
-from keel.errors import AlertFailed
+from keel.results.errors import AlertFailed
 
 
 class News(StrEnum):

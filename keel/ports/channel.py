@@ -4,7 +4,7 @@ from collections.abc import Callable, Mapping
 from ipaddress import IPv6Address
 from typing import Protocol
 
-from keel.errors import PeerError
+from keel.results.errors import PeerError
 
 CHANNEL_PORT = 4780
 

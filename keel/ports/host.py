@@ -7,9 +7,8 @@ from typing import TYPE_CHECKING, TypeVar
 
 from msgspec import Struct
 
-from keel import codec
-from keel.outcome import Plan, Planned, Row
-from keel.paths import Paths
+from keel.formats import codec
+from keel.places.paths import Paths
 from keel.ports.alerts import Alerts
 from keel.ports.channel import Channel, WorkerCall
 from keel.ports.clock import Clock
@@ -22,7 +21,8 @@ from keel.ports.processes import Processes
 from keel.ports.snapshots import OpenMember, OpenSnapshot, SnapshotFiles
 from keel.ports.units import Units
 from keel.ports.wireguard import WireGuard
-from keel.types import Nonce
+from keel.results.outcome import Plan, Planned, Row
+from keel.values.types import Nonce
 
 if TYPE_CHECKING:  # Only a few commands need these modules.
     from keel.ports.links import Links

@@ -9,7 +9,7 @@ from typing import Protocol
 from msgspec import Struct
 
 from keel.ports.etcd import StoredKey
-from keel.types import Secret
+from keel.values.types import Secret
 
 
 class StrayMember(StrEnum):

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Protocol
 
 from keel.ports.packets import Count, Flow
-from keel.types import Endpoint, Secret
+from keel.values.types import Endpoint, Secret
 
 
 class Machine(Protocol):

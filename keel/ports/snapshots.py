@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Protocol
 
 from keel.ports.etcd import KeyCount, KeyValue
-from keel.types import Secret, WgKey
+from keel.values.types import Secret, WgKey
 
 
 class SnapshotFiles(Protocol):

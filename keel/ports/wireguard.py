@@ -8,7 +8,7 @@ from typing import Protocol
 
 from msgspec import Struct
 
-from keel.types import Endpoint, Secret, WgKey
+from keel.values.types import Endpoint, Secret, WgKey
 
 
 class WgBackend(StrEnum):

@@ -16,11 +16,11 @@ from typing import Any
 from ruamel.yaml import YAML
 from ruamel.yaml.nodes import MappingNode, Node, SequenceNode
 
-from keel.errors import SpecError
+from keel.results.errors import SpecError
 from keel.spec import yaml_text
 from keel.spec.model import Overlay
 from keel.spec.parse import parse_spec
-from keel.text_input import decode_text
+from keel.text.text_input import decode_text
 
 Value = int | str | list[str]
 """A string is a keyword, and is written without quotes. The entries of a list get quotes."""

@@ -81,7 +81,7 @@ ARGUMENTS = "DAEMON_ARGS"  # the variable that Debian's unit passes as etcd's ar
 FREE = frozenset(
     {
         "ETCD_INITIAL_CLUSTER_STATE",  # the start guard may write another value
-        QUOTA,  # an old etcd.env has this setting (keel.old_formats)
+        QUOTA,  # an old etcd.env has this setting (keel.formats.old_formats)
         SLOW_REQUEST,
         # Another path for a certificate is harmless, and is reported as `renewal-not-served`.
         *(f"ETCD_{side}{what}_FILE" for side in ("", "PEER_") for what in ("CERT", "KEY")),

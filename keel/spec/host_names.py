@@ -2,7 +2,7 @@
 
 import re
 
-from keel.types import NAME_DOMAIN, split_host_name
+from keel.values.types import NAME_DOMAIN, split_host_name
 
 
 def is_host_name(text: str) -> bool:

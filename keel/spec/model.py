@@ -6,7 +6,7 @@ from typing import Literal
 
 from msgspec import Struct
 
-from keel.types import Capability, Endpoint, Mode, NodeName
+from keel.values.types import Capability, Endpoint, Mode, NodeName
 
 DEFAULT_INTERFACE = "keel0"
 MAX_KEEP = 365

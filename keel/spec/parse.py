@@ -15,14 +15,14 @@ from urllib.parse import urlsplit
 
 from msgspec import Struct
 
-from keel import codec
-from keel.errors import SpecError
-from keel.record_types import replace
+from keel.formats import codec
+from keel.results.errors import SpecError
 from keel.spec import model
 from keel.spec.host_names import is_host_name, parse_host_name
 from keel.spec.model import MAX_KEEP
 from keel.spec.recipient import parse_recipient
-from keel.types import (
+from keel.values.record_types import replace
+from keel.values.types import (
     MAX_HOST_NAMES,
     Endpoint,
     Mode,

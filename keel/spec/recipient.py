@@ -11,7 +11,7 @@ from enum import StrEnum
 import nacl.exceptions
 from nacl import bindings
 
-from keel.types import parse_wg_key
+from keel.values.types import parse_wg_key
 
 KEY_BYTES = 32
 MIN_RSA_BITS = 2048  # age refuses smaller keys

@@ -22,8 +22,8 @@ from urllib.parse import unquote, urlsplit
 
 from msgspec import Struct
 
-from keel import codec
-from keel.errors import SpecError
+from keel.formats import codec
+from keel.results.errors import SpecError
 from keel.spec.model import (
     AlertChannel,
     AppriseChannel,

@@ -15,8 +15,8 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from keel.errors import KeelError
 from keel.ports import Files, UnitRuns
+from keel.results.errors import KeelError
 from keel.spec import unit_syntax
 
 MAX_FILE_BYTES = 1 << 20

@@ -18,8 +18,8 @@ from ruamel.yaml.nodes import MappingNode, Node, SequenceNode
 from ruamel.yaml.parser import Parser
 from ruamel.yaml.reader import ReaderError
 
-from keel.errors import SpecError
-from keel.text_input import decode_text
+from keel.results.errors import SpecError
+from keel.text.text_input import decode_text
 
 MAX_SPEC_BYTES = 64 * 1024
 MAX_DEPTH = 8  # the spec itself has five levels

@@ -11,11 +11,11 @@ from collections.abc import Mapping
 from functools import partial
 from ipaddress import IPv6Address
 
-from keel import rule_names
-from keel.errors import PeerError
 from keel.mesh.channel.exchange import HELLO_PATH, JOIN_PATH
-from keel.parallel import in_parallel
 from keel.ports import CHANNEL_PORT, Clock, Deadline, Meanwhile
+from keel.ports.parallel import in_parallel
+from keel.results import rule_names
+from keel.results.errors import PeerError
 from keel.system.http_answer import TooLarge, connect, read_answer
 
 MAX_ANSWER_BYTES = 1 << 20

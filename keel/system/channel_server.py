@@ -29,11 +29,11 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
-from keel.errors import KeelError, UsageError
 from keel.mesh.channel.exchange import ETCD_PATH, HELLO_PATH, JOIN_PATH, ROSTER_PATH
 from keel.mesh.channel.limits import Buckets, Limits
 from keel.mesh.channel.refusals import plain
 from keel.ports import Clock
+from keel.results.errors import KeelError, UsageError
 from keel.system import http_answer
 
 log = logging.getLogger(__name__)

@@ -13,8 +13,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import TextIO
 
-from keel import wrapping
 from keel.ports import Clock
+from keel.text import wrapping
 
 HEARTBEAT_SECONDS = 15.0
 QUIET_SECONDS = 3.0

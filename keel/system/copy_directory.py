@@ -20,10 +20,10 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from keel import codec
-from keel.errors import Exit
+from keel.formats import codec
 from keel.mesh.etcd.backup.copy_names import PARTIAL, DirectoryRequest, DirectoryResult
 from keel.ports import Processes
+from keel.results.errors import Exit
 from keel.system import disk
 from keel.system.processes import Programs
 

@@ -17,15 +17,15 @@ from collections.abc import Iterable, Mapping
 from ipaddress import IPv6Address
 from pathlib import Path
 
-from keel.errors import Refused
 from keel.mesh.etcd.ids import CLIENT_PORT, PEER_PORT
-from keel.paths import Paths
+from keel.places.paths import Paths
+from keel.places.unit_names import ETCD_UNIT
 from keel.ports import Files, Processes, Units
 from keel.ports.local_etcd import DataIdentity, DataProgress, DataState, StrayMember
+from keel.results.errors import Refused
 from keel.spec import unit_environment
 from keel.spec.etcd_overrides import ENV_FILE, find_change
-from keel.types import Secret
-from keel.unit_names import ETCD_UNIT
+from keel.values.types import Secret
 
 OWNER = "etcd"
 MASK_SECONDS = 90.0  # systemd does not respond during a reload, which is long on a slow machine

@@ -14,8 +14,8 @@ from keel.mesh.etcd.backup import raft_log
 from keel.ports import Files
 from keel.ports.etcd import StoredKey
 from keel.ports.local_etcd import DataIdentity, DataProgress
-from keel.record_types import replace
 from keel.system import boltdb, etcd_records
+from keel.values.record_types import replace
 
 NUMBER_BYTES = 8
 LAST_WRITES = 1000  # The search for the last put skips the deletions among these.

@@ -5,7 +5,7 @@ import os
 import re
 from pathlib import Path
 
-from keel.errors import DiskTrouble, Refused
+from keel.results.errors import DiskTrouble, Refused
 from keel.system.files import disk_errors
 
 MIN_INODES = 8  # A renewal of the certificates creates several files.

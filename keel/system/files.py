@@ -26,8 +26,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import BinaryIO, Literal
 
-from keel.errors import DiskTrouble, Refused, StateCorrupt
 from keel.ports.files import common_length
+from keel.results.errors import DiskTrouble, Refused, StateCorrupt
 from keel.system.disk import Disk, owner_name
 
 _TEMPORARY = re.compile(r"\..+\.(\d+)-\d+\.keel-tmp")

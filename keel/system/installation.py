@@ -16,10 +16,10 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 
 import keel
-from keel import unit_names
-from keel.errors import StateCorrupt
-from keel.paths import Paths
+from keel.places import unit_names
+from keel.places.paths import Paths
 from keel.ports import Console, Files, Processes, Units
+from keel.results.errors import StateCorrupt
 
 SOURCES = Path(keel.__file__).parent / "units"
 SETTINGS = Path(keel.__file__).parent / "etc"

@@ -17,8 +17,8 @@ from typing import Any
 from pyroute2 import IPRoute, NetlinkError
 from pyroute2.netlink.exceptions import NetlinkDumpInterrupted
 
-from keel.errors import DeadlinePassed
 from keel.ports.links import Link, Rule
+from keel.results.errors import DeadlinePassed
 
 DUMP_TRIES = 10
 IFF_UP = 1

@@ -16,8 +16,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from keel.errors import LockHeld
 from keel.ports import Clock, Console, Deadline
+from keel.results.errors import LockHeld
 from keel.system.files import disk_errors
 
 POLL_SECONDS = 0.1

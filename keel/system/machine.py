@@ -19,15 +19,15 @@ from pathlib import Path
 from msgspec import Struct
 
 from keel import BUILT
-from keel.errors import BadValue, DeadlinePassed, ProcFailed
-from keel.parallel import in_parallel
 from keel.ports import Clock, Deadline, Processes
 from keel.ports.packets import Count, Flow
+from keel.ports.parallel import in_parallel
+from keel.results.errors import BadValue, DeadlinePassed, ProcFailed
 from keel.system import file_systems, packet_counters, sockets
 from keel.system.disk import open_descriptor
 from keel.system.files import disk_errors
 from keel.system.processes import own_proxies
-from keel.types import Endpoint
+from keel.values.types import Endpoint
 
 TRY_SECONDS = 3.0  # enough for a SYN and its first retransmission on a slow link
 SYNC_BYTES = 2048  # the size of a typical write to etcd's log

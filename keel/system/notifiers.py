@@ -18,10 +18,10 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 
 from keel import VERSION
-from keel.errors import AlertFailed, DeadlinePassed, ProcFailed
 from keel.mesh.node.launcher import command_line, is_missing_program, why_not_started
 from keel.ports import Processes
 from keel.ports.alerts import News
+from keel.results.errors import AlertFailed, DeadlinePassed, ProcFailed
 
 SENDMAIL = "/usr/sbin/sendmail"
 """Every mail server in Debian provides this program, even a server that listens on no port."""

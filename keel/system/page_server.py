@@ -23,9 +23,9 @@ from io import BytesIO
 from socketserver import ThreadingTCPServer
 from typing import Any
 
-from keel.errors import Refused
 from keel.ports import Clock, Deadline
 from keel.ports.page_server import Page, PageServer
+from keel.results.errors import Refused
 
 LOOPBACK = "127.0.0.1"
 MAX_REQUEST_BYTES = 32 * 1024  # A browser also sends the cookies of other servers on localhost.

@@ -24,8 +24,8 @@ import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 
-from keel.errors import DeadlinePassed, Internal, ProcFailed
 from keel.ports import Completed
+from keel.results.errors import DeadlinePassed, Internal, ProcFailed
 
 MAX_OUTPUT_BYTES = 4 << 20  # more than `ip -j` prints for a thousand links; the excess is dropped
 TAIL_BYTES = 2000

@@ -2,7 +2,7 @@
 
 import os
 
-from keel.types import Secret
+from keel.values.types import Secret
 
 
 class SystemRandom:

@@ -11,10 +11,10 @@ from typing import BinaryIO
 import nacl.exceptions
 from nacl import bindings
 
-from keel.errors import BadSignature
 from keel.mesh.etcd.backup.copy_formats import SEALED_MAGIC
 from keel.mesh.membership.key_pairs import seal, unseal
-from keel.types import Secret, WgKey
+from keel.results.errors import BadSignature
+from keel.values.types import Secret, WgKey
 
 PIECE = 1 << 20
 KEY_BYTES = bindings.crypto_secretstream_xchacha20poly1305_KEYBYTES

@@ -10,12 +10,12 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from keel.errors import DeadlinePassed, EtcdError
 from keel.mesh.etcd.errors import Cause, cause_of
-from keel.paths import Paths
+from keel.places.paths import Paths
 from keel.ports import Clock, Processes, attempts
 from keel.ports.etcd import EtcdApi
-from keel.types import LOCALHOST
+from keel.results.errors import DeadlinePassed, EtcdError
+from keel.values.types import LOCALHOST
 
 PORT = 2399
 UNIT = "keel-snapshot-etcd.service"

@@ -31,11 +31,11 @@ from typing import IO
 
 from msgspec import Struct
 
-from keel.errors import Refused
 from keel.mesh.etcd.backup import copy_formats, protobuf
-from keel.paths import Paths
+from keel.places.paths import Paths
 from keel.ports import Clock, Console, Files, Machine, Pace
 from keel.ports.etcd import KeyValue
+from keel.results.errors import Refused
 from keel.system import boltdb, etcd_progress, etcd_records
 from keel.system.files import disk_errors
 

@@ -13,9 +13,9 @@ from functools import partial
 from pathlib import Path
 from typing import BinaryIO, TypeVar
 
-from keel.errors import DiskTrouble
+from keel.results.errors import DiskTrouble
 from keel.system import disk, files
-from keel.types import Secret, WgKey
+from keel.values.types import Secret, WgKey
 
 T = TypeVar("T")
 PIECE = 1 << 20

@@ -9,9 +9,9 @@ a field that journald sets.
 import json
 from contextlib import suppress
 
-from keel.errors import KeelError
 from keel.ports import Processes
 from keel.ports.units import UnitFailure
+from keel.results.errors import KeelError
 
 FAILED = "MESSAGE_ID=d9b373ed55a64feb8242e02dbe79a49c"  # "Failed with result ..."
 MAX_LINES = 300  # A stack trace may follow the reason.

@@ -15,7 +15,6 @@ from collections.abc import Collection, Iterable, Mapping
 from ipaddress import IPv4Address, IPv4Interface, IPv6Address, IPv6Interface, IPv6Network
 from pathlib import Path
 
-from keel.errors import DeadlinePassed, PortTaken, ProcFailed, Refused
 from keel.mesh.membership.key_pairs import wg_pair
 from keel.mesh.wireguard.wgconf import (
     RELAYED_PACKET,
@@ -27,7 +26,6 @@ from keel.mesh.wireguard.wgconf import (
     parse_link,
     peer_for,
 )
-from keel.parallel import in_parallel
 from keel.ports import (
     CHANNEL_PORT,
     Clock,
@@ -39,10 +37,12 @@ from keel.ports import (
     WgPeer,
     WgPeerState,
 )
+from keel.ports.parallel import in_parallel
 from keel.ports.wireguard import Bbr
+from keel.results.errors import DeadlinePassed, PortTaken, ProcFailed, Refused
 from keel.spec.model import MIN_MTU
 from keel.system.files import disk_errors
-from keel.types import RELAY_NETWORK, Endpoint, Secret, WgKey
+from keel.values.types import RELAY_NETWORK, Endpoint, Secret, WgKey
 
 STDIN = "/dev/stdin"
 NO_KEY = "/dev/null"  # an empty key file makes `wg` remove the preshared key

@@ -20,10 +20,10 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import NoReturn
 
-from keel.errors import DeadlinePassed, Internal, KeelError, ProcFailed, UsageError
 from keel.mesh.channel import refusals, worker_api
+from keel.places.unit_names import PASSES_SOCKET
 from keel.ports import Clock
-from keel.unit_names import PASSES_SOCKET
+from keel.results.errors import DeadlinePassed, Internal, KeelError, ProcFailed, UsageError
 
 IDLE_SECONDS = 300.0
 POLL_SECONDS = 1.0

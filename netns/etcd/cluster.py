@@ -25,7 +25,6 @@ from typing import TypeVar
 from msgspec import structs
 
 from keel.entrypoints.composition_root import compose
-from keel.errors import EtcdError
 from keel.mesh.etcd.errors import GrpcCode
 from keel.mesh.etcd.ids import cluster_token
 from keel.mesh.etcdclient import ClientFiles, GatewayClient
@@ -35,11 +34,12 @@ from keel.mesh.etcdpki.bundle import encode_bundle
 from keel.mesh.etcdpki.certs import Authority
 from keel.mesh.etcdpki.crls import Revoked, new_crl
 from keel.mesh.etcdstate import RecordState
-from keel.paths import Paths
+from keel.places.paths import Paths
 from keel.ports import Host
 from keel.ports.etcd import EtcdMember
+from keel.results.errors import EtcdError
 from keel.system.clock import SystemClock
-from keel.types import LOCALHOST, FormationId
+from keel.values.types import LOCALHOST, FormationId
 from netns.images import image
 from netns.machines.process import PATIENCE_SECONDS, SHORT_PATIENCE_SECONDS
 from tests.etcdpki import make as pki

@@ -13,10 +13,10 @@ from pathlib import Path
 import pytest
 
 from keel.entrypoints.composition_root import compose
-from keel.errors import BadSignature, BadValue, Refused
 from keel.mesh.etcd.backup import encryption
-from keel.paths import Paths
+from keel.places.paths import Paths
 from keel.ports import Host
+from keel.results.errors import BadSignature, BadValue, Refused
 
 DATA = os.urandom(200_000)  # several of age's chunks
 KINDS = ("age", "ed25519", "rsa")

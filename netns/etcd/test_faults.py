@@ -11,9 +11,9 @@ import pytest
 from keel.mesh.etcd.local import fork_check
 from keel.mesh.etcdpki import encode_credential
 from keel.ports.local_etcd import DataIdentity, DataProgress
-from keel.record_types import replace
 from keel.system import etcd_progress
 from keel.system.files import DurableFiles
+from keel.values.record_types import replace
 from netns.etcd.cluster import ELECTIONS, NOW, Member, Network, panics, until
 from tests.etcdpki import make as pki
 

@@ -11,7 +11,6 @@ from typing import Any, cast
 
 import pytest
 
-from keel.errors import EtcdError
 from keel.mesh.etcd.backup import raft_log
 from keel.mesh.etcd.cluster import learner_plan, member_list
 from keel.mesh.etcd.cluster.learner_plan import ScaleView
@@ -23,10 +22,11 @@ from keel.mesh.etcdclient import GatewayClient
 from keel.mesh.etcdmsg import ClusterRecord
 from keel.mesh.etcdstate import RecordState
 from keel.mesh.etcdstate.learnerlog import EtcdHealth, LearnerLog, PendingLearner
-from keel.outcome import Waiting
 from keel.ports import Host
+from keel.results.errors import EtcdError
+from keel.results.outcome import Waiting
 from keel.system import snapshot_file
-from keel.types import LOCALHOST, EtcdMemberId, SigningKey
+from keel.values.types import LOCALHOST, EtcdMemberId, SigningKey
 from netns.etcd.cluster import ELECTIONS, NOW, TOKEN, Network, address, panics, until
 
 KEY = SigningKey("dd" * 32)

@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from keel.errors import EtcdError
 from keel.mesh.etcdclient import ClientFiles, GatewayClient, Ports
+from keel.results.errors import EtcdError
 from keel.system.clock import SystemClock
-from keel.types import LOCALHOST
+from keel.values.types import LOCALHOST
 
 
 def test_metrics_from_another_users_port_are_not_read(tmp_path: Path) -> None:

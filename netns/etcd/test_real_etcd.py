@@ -12,7 +12,6 @@ from pathlib import Path
 
 import pytest
 
-from keel.errors import EtcdError
 from keel.mesh.etcd.errors import Cause, cause_of
 from keel.mesh.etcd.ids import bootstrap_cluster_id, member_id, member_name, peer_url
 from keel.mesh.etcd.local.start_guard import is_awaited
@@ -24,15 +23,16 @@ from keel.mesh.etcdpki.certs import fingerprint, serial_of
 from keel.mesh.etcdpki.crls import Reason, Revoked
 from keel.mesh.etcdstate import RecordState
 from keel.mesh.etcdstate.bootstraps import BootstrapAttempt, BootstrapMember
-from keel.paths import Paths
+from keel.places.paths import Paths
 from keel.ports.local_etcd import DataState
-from keel.record_types import replace
+from keel.results.errors import EtcdError
 from keel.system.clock import SystemClock
 from keel.system.etcd import EtcdUnit
 from keel.system.files import DurableFiles
 from keel.system.processes import Programs
 from keel.system.systemd import Systemd
-from keel.types import LOCALHOST, Nonce, SigningKey
+from keel.values.record_types import replace
+from keel.values.types import LOCALHOST, Nonce, SigningKey
 from netns.etcd.cluster import (
     FORMATION,
     NOW,

@@ -12,7 +12,6 @@ from ipaddress import IPv6Address
 
 import pytest
 
-from keel.errors import EtcdError, PkiRejected
 from keel.mesh.etcd.cluster import member_list, quorum_policy
 from keel.mesh.etcd.cluster.member_list import MemberList
 from keel.mesh.etcd.cluster.quorum_policy import ClusterMember, QuorumImpact
@@ -23,10 +22,11 @@ from keel.mesh.etcdpki.bundle import encode_bundle, parse_bundle
 from keel.mesh.etcdpki.certs import serial_of
 from keel.mesh.etcdpki.crls import Reason, Revoked, new_crl, read_crl
 from keel.mesh.etcdstate.learnerlog import EtcdHealth
-from keel.outcome import Waiting
 from keel.ports import Host
+from keel.results.errors import EtcdError, PkiRejected
+from keel.results.outcome import Waiting
 from keel.system.clock import SystemClock
-from keel.types import LOCALHOST, EtcdMemberId
+from keel.values.types import LOCALHOST, EtcdMemberId
 from netns.etcd.cluster import (
     ELECTIONS,
     NOW,

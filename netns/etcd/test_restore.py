@@ -12,7 +12,6 @@ from pathlib import Path
 import pytest
 
 from keel.entrypoints.composition_root import compose
-from keel.errors import EtcdError, Refused
 from keel.mesh.etcd.backup import restore_batches, restore_checks
 from keel.mesh.etcd.backup.compare import Change
 from keel.mesh.etcd.backup.key_reader import NARROW, read_all
@@ -20,9 +19,10 @@ from keel.mesh.etcd.backup.salvage import REVISION_BUMP
 from keel.mesh.etcd.errors import Cause, cause_of
 from keel.mesh.etcd.ids import member_name, peer_url
 from keel.mesh.etcdclient import GatewayClient
-from keel.paths import Paths
+from keel.places.paths import Paths
 from keel.ports.etcd import KeyValue
 from keel.ports.snapshots import SnapshotContent
+from keel.results.errors import EtcdError, Refused
 from keel.system.clock import SystemClock
 from keel.system.snapshots import SnapshotDisk
 from netns.etcd.cluster import Member, Network, until

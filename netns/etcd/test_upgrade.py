@@ -8,12 +8,12 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from keel.errors import EtcdError
 from keel.mesh.etcd.cluster import member_list, upgrade
 from keel.mesh.etcd.cluster.defragmentation import Database
 from keel.mesh.etcd.errors import NAMELESS
 from keel.mesh.etcd.local import data_hash
 from keel.mesh.etcdstate import RecordState
+from keel.results.errors import EtcdError
 from netns.etcd.cluster import Network, address, until
 from netns.etcd.test_membership import add, host, why_not
 from netns.images import image

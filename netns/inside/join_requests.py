@@ -15,7 +15,7 @@ from keel.mesh.invite.messages import JoinRequest, seal_request
 from keel.mesh.invite.token import derive, parse_token
 from keel.mesh.membership.addressing import prefix_of
 from keel.mesh.membership.key_pairs import signing_pair, wg_pair
-from keel.types import Capability, Nonce, Secret, parse_name
+from keel.values.types import Capability, Nonce, Secret, parse_name
 
 token = parse_token(Path("/root/token").read_text())
 keys = derive(token.secret, mesh=token.mesh, invite=token.invite, prefix=prefix_of(token.mesh))

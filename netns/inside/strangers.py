@@ -26,7 +26,7 @@ from keel.mesh.etcdpki.certs import Authority
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.node import store
-from keel.types import LOCALHOST, MeshId, Secret
+from keel.values.types import LOCALHOST, MeshId, Secret
 
 SECONDS = 60
 CLIENT, PEER = 2379, 2380

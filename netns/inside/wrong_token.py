@@ -3,7 +3,7 @@
 from msgspec import structs
 
 from keel.mesh.invite.token import encode_token, parse_token
-from keel.types import Secret
+from keel.values.types import Secret
 
 token = parse_token(input())
 print(encode_token(structs.replace(token, secret=Secret(bytes(32)))))

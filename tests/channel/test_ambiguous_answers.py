@@ -1,10 +1,10 @@
 """An answer that both grants and refuses counts as a refusal."""
 
-from keel.errors import PeerError, Refused
 from keel.mesh.channel import messages
 from keel.mesh.channel.refusals import Refusal
 from keel.mesh.invite.messages import ANSWER_KIND, Admitted, JoinAnswer, frame_answer, open_answer
 from keel.mesh.membership import dsse
+from keel.results.errors import PeerError, Refused
 from tests.channelkit import INVITE, KEYS, ME, MESH, NOW, PEER, Greeting, sealed, sealed_message
 from tests.raises import raises
 

@@ -2,8 +2,8 @@
 
 from datetime import UTC, datetime
 
-from keel.errors import BadSignature, PeerError
 from keel.mesh.channel import broadcast
+from keel.results.errors import BadSignature, PeerError
 
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
 

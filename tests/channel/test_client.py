@@ -11,11 +11,11 @@ from ipaddress import IPv6Address
 
 import pytest
 
-from keel import record_types
-from keel.errors import PeerError
 from keel.mesh.channel.limits import Limits
+from keel.results.errors import PeerError
 from keel.system.channel_client import KEEP_SECONDS, HttpChannel
 from keel.system.channel_server import HttpReply
+from keel.values import record_types
 from tests.cases import cases
 from tests.channel.serving_kit import NO_RATE, TestClock, echo, serving
 from tests.fakes.clock import VirtualClock

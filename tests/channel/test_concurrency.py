@@ -4,8 +4,8 @@ from contextlib import ExitStack
 
 import pytest
 
-from keel.errors import Refused
 from keel.mesh.channel.limits import Bound, ConcurrencyLimits, Rate
+from keel.results.errors import Refused
 from tests.cases import cases
 
 OFTEN = Rate(per_second=100.0, burst=100)

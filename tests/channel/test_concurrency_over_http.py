@@ -13,8 +13,7 @@ from ipaddress import IPv6Address
 
 import pytest
 
-from keel import codec
-from keel.errors import PeerError
+from keel.formats import codec
 from keel.mesh import etcd_hooks
 from keel.mesh.channel import messages
 from keel.mesh.channel.exchange import ETCD_PATH, HELLO, HELLO_PATH, Hello, HelloAnswer
@@ -24,11 +23,12 @@ from keel.mesh.etcdmsg import AskPlace, PlaceAnswer
 from keel.mesh.handlers import dispatch
 from keel.mesh.handlers.dispatch import Handlers
 from keel.mesh.membership import dsse, roster
-from keel.record_types import replace
+from keel.results.errors import PeerError
 from keel.system.channel_server import HttpReply
 from keel.system.clock import SystemClock
 from keel.system.locks import Flocks
-from keel.types import Nonce
+from keel.values.record_types import replace
+from keel.values.types import Nonce
 from tests.channel.serving_kit import NO_RATE, Asker, serving
 from tests.fakes.machine import RecordingConsole
 from tests.flow.world import World

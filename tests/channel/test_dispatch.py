@@ -2,9 +2,9 @@
 
 import pytest
 
-from keel.errors import PeerError
 from keel.mesh.channel import exchange, messages, rpc
 from keel.mesh.channel.exchange import HELLO_PATH, ROSTER, Hello, HelloAnswer, RosterAnswer
+from keel.results.errors import PeerError
 from tests.channelkit import sealed_message
 from tests.flow.world import World
 from tests.raises import raises

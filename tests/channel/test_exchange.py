@@ -4,7 +4,7 @@ import hashlib
 
 import pytest
 
-from keel import codec
+from keel.formats import codec
 from keel.mesh.channel import exchange
 from keel.mesh.channel.exchange import MAX_HASHES, RosterAnswer
 from keel.mesh.channel.messages import MAX_MESSAGE_BYTES, MAX_REPLY_BYTES, MESSAGE_KIND
@@ -12,8 +12,8 @@ from keel.mesh.membership import roster
 from keel.mesh.membership.dsse import Envelope, Signature, encode, payload_type
 from keel.mesh.membership.records import KINDS, MAX_RECORD_BYTES, UNKNOWN
 from keel.mesh.membership.roster import MAX_BATCH
-from keel.record_types import replace
-from keel.types import RecordHash
+from keel.values.record_types import replace
+from keel.values.types import RecordHash
 from tests.cases import cases
 from tests.factories_mesh import Mesh
 from tests.scale import exchanged, roster_of

@@ -7,8 +7,7 @@ from typing import Any
 
 import pytest
 
-from keel import codec
-from keel.errors import PeerError
+from keel.formats import codec
 from keel.mesh.channel import messages
 from keel.mesh.channel.exchange import HELLO_PATH, JOIN_PATH
 from keel.mesh.channel.messages import Message
@@ -17,7 +16,8 @@ from keel.mesh.invite.invite_state import OPEN, InvitePhase, InviteState, open_a
 from keel.mesh.invite.messages import REQUEST_KIND, frame_request
 from keel.mesh.lifecycle import invite_cancellation
 from keel.mesh.membership import dsse
-from keel.types import Nonce
+from keel.results.errors import PeerError
+from keel.values.types import Nonce
 from tests.channelkit import JOINER, request, sealed
 from tests.flow.lifecycle.join_refusals_kit import disk
 from tests.flow.world import World

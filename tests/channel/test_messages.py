@@ -4,8 +4,6 @@ from datetime import timedelta
 
 import pytest
 
-from keel import record_types
-from keel.errors import PeerError, Refused
 from keel.mesh.channel.messages import (
     MESSAGE_KIND,
     REPLY_KIND,
@@ -18,7 +16,9 @@ from keel.mesh.channel.messages import (
 )
 from keel.mesh.channel.refusals import Refusal, plain, refusal_of
 from keel.mesh.membership import dsse
-from keel.types import MeshId, SigningKey
+from keel.results.errors import PeerError, Refused
+from keel.values import record_types
+from keel.values.types import MeshId, SigningKey
 from tests.cases import cases
 from tests.channelkit import ME, MESH, NOW, OTHER, PEER, SERVES, Greeting, message, sealed_message
 from tests.raises import raises

@@ -2,9 +2,9 @@
 
 import pytest
 
-from keel import codec
-from keel.errors import BadValue
+from keel.formats import codec
 from keel.mesh.channel.refusals import Refusal
+from keel.results.errors import BadValue
 
 
 def received(rule):

@@ -6,8 +6,16 @@ from typing import Any
 
 import pytest
 
-from keel import codec
-from keel.errors import (
+from keel.formats import codec
+from keel.mesh.channel.refusals import (
+    UNPROVEN_ANSWER,
+    Plain,
+    Refusal,
+    parse_plain,
+    plain,
+    refusal_of,
+)
+from keel.results.errors import (
     BadValue,
     DiskTrouble,
     Internal,
@@ -17,14 +25,6 @@ from keel.errors import (
     Refused,
     SpecError,
     StateCorrupt,
-)
-from keel.mesh.channel.refusals import (
-    UNPROVEN_ANSWER,
-    Plain,
-    Refusal,
-    parse_plain,
-    plain,
-    refusal_of,
 )
 from tests.cases import cases
 

@@ -2,9 +2,9 @@
 
 import pytest
 
-from keel.errors import PeerError
 from keel.mesh.channel import messages
 from keel.mesh.channel.exchange import HELLO_PATH, JOIN_PATH, ROSTER_PATH, Hello, HelloAnswer
+from keel.results.errors import PeerError
 from tests.cases import cases
 from tests.channelkit import sealed_message
 from tests.flow.arranged import arranged, given

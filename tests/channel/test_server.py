@@ -14,11 +14,11 @@ from pathlib import Path
 
 import pytest
 
-from keel import record_types
-from keel.errors import DiskTrouble, LockHeld, UsageError
 from keel.mesh.channel.limits import Limits, Rate
 from keel.mesh.channel.refusals import parse_plain
+from keel.results.errors import DiskTrouble, LockHeld, UsageError
 from keel.system.channel_server import ChannelServer, HttpReply, inherited_sockets
+from keel.values import record_types
 from tests.cases import cases
 from tests.channel.serving_kit import (
     NO_RATE,

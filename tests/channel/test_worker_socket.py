@@ -11,11 +11,12 @@ from pathlib import Path
 
 import pytest
 
-from keel.errors import BadValue, DeadlinePassed, Internal, KeelError, ProcFailed, Refused
 from keel.mesh.channel import worker_api
 from keel.mesh.channel.refusals import Refusal
 from keel.mesh.channel.worker_api import WorkerRequest
 from keel.mesh.handlers import worker
+from keel.places.unit_names import FAST_TIMER, PASSES_UNIT, SYNC_UNIT, TEND_UNIT
+from keel.results.errors import BadValue, DeadlinePassed, Internal, KeelError, ProcFailed, Refused
 from keel.system.worker_server import (
     IDLE_SECONDS,
     MAX_ANSWERING,
@@ -23,7 +24,6 @@ from keel.system.worker_server import (
     WorkerServer,
     WorkerUnits,
 )
-from keel.unit_names import FAST_TIMER, PASSES_UNIT, SYNC_UNIT, TEND_UNIT
 from tests.fakes.clock import VirtualClock
 
 PATIENCE = 20.0

@@ -7,7 +7,7 @@ import pytest
 from keel.cli import help_text, manual, parser, render
 from keel.cli.command_tree import TREE
 from keel.cli.command_types import Command, Entry, Group
-from keel.outcome import Plan, Step, Waiting
+from keel.results.outcome import Plan, Step, Waiting
 
 GROUPS = {path: node for path, node in TREE.paths().items() if isinstance(node, Group)}
 

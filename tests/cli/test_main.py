@@ -12,9 +12,9 @@ from keel.cli.invite import invite
 from keel.cli.parser import build, parse
 from keel.cli.suggest import CONSENTS, NEVER_GUESSED, OTHER_TOOLS
 from keel.entrypoints.command import main
-from keel.errors import Exit, KeelError, LockHeld, PeerError, Refused, SpecError, UsageError
-from keel.record_types import replace
+from keel.results.errors import Exit, KeelError, LockHeld, PeerError, Refused, SpecError, UsageError
 from keel.system.console import StderrConsole
+from keel.values.record_types import replace
 from tests.cases import cases
 from tests.cli.typed import Typed
 from tests.fakes.net import FakeNet

@@ -17,7 +17,7 @@ import pytest
 from keel.cli.command_tree import TREE
 from keel.cli.parser import build
 from keel.entrypoints.command import main
-from keel.errors import Exit
+from keel.results.errors import Exit
 from tests.cli.manual_kit import VERBS
 from tests.cli.typed import piped, streams
 from tests.fakes import age

@@ -7,7 +7,7 @@ import pytest
 from keel.cli.command_tree import TREE
 from keel.cli.parser import build
 from keel.cli.prompt import ask_name
-from keel.errors import Refused
+from keel.results.errors import Refused
 from tests.cases import cases
 from tests.cli.typed import Typed, streams
 from tests.fakes.machine import RecordingConsole

@@ -5,8 +5,8 @@ import json
 import pytest
 
 from keel.cli import render
-from keel.errors import Refused
-from keel.remedy import Case, Place, Remedy, in_manual, run, when
+from keel.results.errors import Refused
+from keel.results.remedy import Case, Place, Remedy, in_manual, run, when
 
 
 def test_a_condition_is_said_once_for_its_steps():

@@ -5,8 +5,8 @@ from contextlib import redirect_stdout
 import pytest
 
 from keel.cli import render
-from keel.errors import PeerError, Refused
-from keel.outcome import Plan, Step, Waiting
+from keel.results.errors import PeerError, Refused
+from keel.results.outcome import Plan, Step, Waiting
 from tests.cli.typed import Typed
 
 COLOR = {

@@ -8,7 +8,7 @@ import pytest
 
 from keel.cli import prompt
 from keel.cli.invite import parse_life
-from keel.errors import Refused, UsageError
+from keel.results.errors import Refused, UsageError
 from tests.cases import cases
 from tests.cli.token_prompt_kit import TOKEN, terminal
 from tests.cli.typed import piped, streams

@@ -12,7 +12,7 @@ from keel.cli.command_tree import TREE
 from keel.cli.parser import build, parse
 from keel.cli.prompt import ask_name
 from keel.entrypoints.command import main
-from keel.errors import UsageError
+from keel.results.errors import UsageError
 from tests.cases import cases
 from tests.cli.manual_kit import VERBS
 from tests.cli.token_prompt_kit import TOKEN

@@ -8,9 +8,9 @@ import termios
 
 import pytest
 
-from keel import wrapping
 from keel.cli import prompt
 from keel.system.console import StderrConsole
+from keel.text import wrapping
 from tests.cases import cases
 from tests.cli.typed import Typed, streams
 from tests.fakes.clock import VirtualClock

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 from ruamel.yaml import YAML
 
-from keel.errors import SpecError
+from keel.results.errors import SpecError
 from keel.spec import edit
 from keel.spec.model import Overlay
 from keel.spec.parse import as_document, parse_spec

@@ -5,7 +5,7 @@ from ipaddress import ip_address
 import pytest
 
 from keel.mesh.doctor.nft_rules import Packet, find_drop, find_suspects, parse, priorities
-from keel.record_types import replace
+from keel.values.record_types import replace
 
 UDP = Packet(hook="input", version=4, protocol="udp", port=51820, not_interfaces=("lo", "keel0"))
 TCP = Packet(hook="input", version=6, protocol="tcp", port=4780, interface="keel0")

@@ -4,7 +4,7 @@ import logging
 import threading
 
 from keel.entrypoints.channel import repeat, watch
-from keel.errors import DeadlinePassed
+from keel.results.errors import DeadlinePassed
 from keel.system.dead_tcp import Connection
 
 ONE = Connection(local="[fd00::1]:35568", remote="[fd00::2]:2380")

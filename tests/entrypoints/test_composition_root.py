@@ -11,8 +11,8 @@ import pytest
 import keel
 from keel.entrypoints.composition_root import compose
 from keel.mesh.etcdclient import GatewayClient
-from keel.paths import Paths
-from keel.types import LOCALHOST
+from keel.places.paths import Paths
+from keel.values.types import LOCALHOST
 
 REPOSITORY = Path(keel.__file__).parent.parent
 

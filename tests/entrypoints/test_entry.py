@@ -71,7 +71,7 @@ def test_a_bug_exits_with_70_and_hides_the_exceptions_message(tmp_path, source):
 
 def test_a_service_that_cannot_start_prints_the_error_and_its_remedy(tmp_path):
     code = (
-        f"import sys; from pathlib import Path; from keel.paths import Paths\n"
+        f"import sys; from pathlib import Path; from keel.places.paths import Paths\n"
         f"import keel.entrypoints.etcdguard as guard; run = guard.run\n"
         f"guard.run = lambda: run(Paths(Path({str(tmp_path)!r})))\n"
         "from keel.__main__ import guarded; guarded('keel.entrypoints.etcdguard')"

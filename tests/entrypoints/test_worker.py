@@ -6,8 +6,8 @@ from contextlib import contextmanager
 import pytest
 
 from keel.entrypoints.worker import InProcessUnits, Job, is_needed
-from keel.errors import DiskTrouble, Internal
-from keel.unit_names import TEND_UNIT
+from keel.places.unit_names import TEND_UNIT
+from keel.results.errors import DiskTrouble, Internal
 from tests.cases import cases
 from tests.fakes import fence
 from tests.flow.growing import three_voters

@@ -5,8 +5,8 @@ import threading
 import pytest
 
 from keel.entrypoints.worker import InProcessUnits, Job, with_jobs
-from keel.errors import Refused
-from keel.unit_names import CHANNEL_SOCKET, SYNC_UNIT, TEND_UNIT
+from keel.places.unit_names import CHANNEL_SOCKET, SYNC_UNIT, TEND_UNIT
+from keel.results.errors import Refused
 from tests.fakes.effects import Effects
 from tests.fakes.machine import FakeUnits
 from tests.flow.world import World

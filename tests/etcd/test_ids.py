@@ -15,7 +15,7 @@ from keel.mesh.etcd.ids import (
     peer_url,
 )
 from keel.ports.etcd import address_of_url
-from keel.types import FormationId, MeshId
+from keel.values.types import FormationId, MeshId
 
 A, B, C = (IPv6Address(f"fd00:1::{n}") for n in ("a", "b", "c"))
 TOKEN = cluster_token(MeshId("00112233445566778899aabbccddeeff"), FormationId("0123456789abcdef"))

@@ -12,7 +12,7 @@ from pathlib import Path
 from keel.mesh.etcdclient import ClientFiles, GatewayClient, Ports
 from keel.mesh.etcdpki import encode_credential
 from keel.mesh.etcdpki.bundle import encode_bundle
-from keel.types import LOCALHOST
+from keel.values.types import LOCALHOST
 from tests.etcdpki import make as pki
 from tests.fakes.clock import VirtualClock
 

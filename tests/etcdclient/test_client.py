@@ -8,7 +8,6 @@ from ipaddress import IPv6Address
 
 import pytest
 
-from keel.errors import EtcdError, Internal
 from keel.mesh import etcdclient
 from keel.mesh.etcd.errors import NAMELESS, Cause, GrpcCode, cause_of, corrupt_members
 from keel.mesh.etcdclient import GatewayClient, those_with_leader
@@ -17,8 +16,9 @@ from keel.mesh.etcdclient.transport import MAX_ANSWER_BYTES
 from keel.mesh.etcdpki import parse_credential
 from keel.mesh.etcdpki.certs import der
 from keel.ports.etcd import Alarm, EtcdMember, EtcdStatus, KeyCount, KeyValue, Transfers
-from keel.record_types import replace
-from keel.types import LOCALHOST, Secret
+from keel.results.errors import EtcdError, Internal
+from keel.values.record_types import replace
+from keel.values.types import LOCALHOST, Secret
 from tests.etcdclient.gateway import serve, write_files
 from tests.fakes.clock import VirtualClock
 

@@ -6,9 +6,9 @@ import time
 
 import pytest
 
-from keel.errors import EtcdError
 from keel.mesh.etcd.errors import GrpcCode
 from keel.mesh.etcdclient.transport import MAX_ANSWER_BYTES
+from keel.results.errors import EtcdError
 from keel.system.clock import SystemClock
 from tests.etcdclient.gateway import serve, write_files
 

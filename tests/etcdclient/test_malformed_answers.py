@@ -2,8 +2,8 @@
 
 import pytest
 
-from keel.errors import EtcdError
 from keel.mesh.etcd.errors import GrpcCode
+from keel.results.errors import EtcdError
 from tests.cases import cases
 from tests.etcdclient.gateway import serve
 

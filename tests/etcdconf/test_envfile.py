@@ -9,7 +9,7 @@ import pytest
 from keel.mesh.etcd.ids import cluster_token
 from keel.mesh.etcdconf import EtcdSettings, render_drop_in, render_env
 from keel.mesh.etcdstate import RecordState
-from keel.types import FormationId, MeshId
+from keel.values.types import FormationId, MeshId
 
 GOLDEN = Path(__file__).parent / "golden" / "etcd"
 A, B, C = (IPv6Address(f"fd12:3456:789a::{n}:1") for n in ("a", "b", "c"))

@@ -4,15 +4,15 @@ from datetime import timedelta
 
 import pytest
 
-from keel import codec
-from keel.errors import BadValue, Refused
+from keel.formats import codec
 from keel.mesh import etcdmsg
 from keel.mesh.etcdmsg.verifygrants import check_record, read_reset
 from keel.mesh.etcdpki.certs import fingerprint
 from keel.mesh.etcdstate import Cluster, RecordState
 from keel.mesh.membership import dsse
 from keel.mesh.membership.records import RESET
-from keel.record_types import replace
+from keel.results.errors import BadValue, Refused
+from keel.values.record_types import replace
 from tests.cases import cases
 from tests.etcdpki.make import NOW, OTHER_MESH
 from tests.etcdstate import make

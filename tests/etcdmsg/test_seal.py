@@ -2,9 +2,9 @@
 
 import pytest
 
-from keel.errors import Internal
 from keel.mesh.etcdmsg import KIND_CLUSTER, seal_by_root
 from keel.mesh.etcdpki import Authority
+from keel.results.errors import Internal
 from tests.cases import cases
 from tests.etcdpki import make as pki
 from tests.etcdstate import make

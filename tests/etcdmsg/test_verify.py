@@ -4,7 +4,6 @@ from datetime import timedelta
 
 import pytest
 
-from keel.errors import Refused
 from keel.mesh.etcd.ca.signing import MAX_UNEXPIRED, check_enrolment
 from keel.mesh.etcdmsg import KIND_CLUSTER, KIND_ENROLMENT, KIND_REVOCATION, Enrolment, seal_by_root
 from keel.mesh.etcdmsg.verifygrants import check_grant, check_record, check_signer
@@ -22,8 +21,9 @@ from keel.mesh.etcdpki.crls import Reason, Revoked
 from keel.mesh.etcdstate import Cluster, RecordState, mark_formed, start
 from keel.mesh.membership import dsse
 from keel.mesh.membership.records import HOLDER, SignerRecord
-from keel.record_types import replace
-from keel.types import EtcdClusterId, EtcdMemberId, Fingerprint
+from keel.results.errors import Refused
+from keel.values.record_types import replace
+from keel.values.types import EtcdClusterId, EtcdMemberId, Fingerprint
 from tests.etcdpki import make as pki
 from tests.etcdpki.make import MESH, NOW, OTHER_MESH
 from tests.etcdstate import make

@@ -16,7 +16,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, ObjectIdentifier
 from keel.mesh.etcd.ids import member_name
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdpki.profile import CertificateKind
-from keel.types import LOCALHOST
+from keel.values.types import LOCALHOST
 from tests.etcdpki import make
 from tests.etcdpki.make import Changes
 

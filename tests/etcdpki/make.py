@@ -14,7 +14,7 @@ from keel.mesh import etcdpki
 from keel.mesh.etcdpki import Credential, certs
 from keel.mesh.etcdpki.certs import Algorithm, Authority, Generation
 from keel.mesh.etcdpki.profile import CertificateKind
-from keel.types import MeshId, Secret
+from keel.values.types import MeshId, Secret
 from tests.fakes.clock import SeededChance
 
 NOW = datetime(2026, 12, 1, 12, 0, 0, tzinfo=UTC)

@@ -5,8 +5,8 @@ from itertools import permutations
 import pytest
 from hypothesis import example, given, settings, strategies as st
 
-from keel.errors import PkiRejected
 from keel.mesh.etcdpki import bundle, certs
+from keel.results.errors import PkiRejected
 from tests.cases import cases
 from tests.etcdpki import make
 from tests.etcdpki.make import Changes

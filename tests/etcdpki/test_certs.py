@@ -10,10 +10,10 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
-from keel.errors import Internal, PkiRejected
 from keel.mesh.etcd.ids import member_name
 from keel.mesh.etcdpki import certs
-from keel.types import Secret
+from keel.results.errors import Internal, PkiRejected
+from keel.values.types import Secret
 from tests.cases import cases
 from tests.etcdpki import make
 from tests.raises import raises

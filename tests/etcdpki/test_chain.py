@@ -7,11 +7,11 @@ import pytest
 from cryptography import x509
 from cryptography.x509.verification import PolicyBuilder, Store, VerificationError
 
-from keel.errors import PkiRejected
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdpki.chain import check_credential, check_grant
 from keel.mesh.etcdpki.profile import CertificateKind
-from keel.record_types import replace
+from keel.results.errors import PkiRejected
+from keel.values.record_types import replace
 from tests.cases import cases
 from tests.etcdpki import make
 from tests.etcdpki.make import Changes

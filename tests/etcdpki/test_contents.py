@@ -7,7 +7,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from keel.mesh import etcdpki
 from keel.mesh.etcdpki import certs
-from keel.types import LOCALHOST
+from keel.values.types import LOCALHOST
 from tests.etcdpki import make
 from tests.etcdpki.make import ADDRESS, MESH, NOW
 

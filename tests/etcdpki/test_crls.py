@@ -8,10 +8,10 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.x509 import ReasonFlags
 from hypothesis import given, settings, strategies as st
 
-from keel.errors import Internal, PkiRejected
 from keel.mesh.etcdpki import certs, crls
 from keel.mesh.etcdpki.certs import Authority
 from keel.mesh.etcdpki.crls import Reason, Revoked
+from keel.results.errors import Internal, PkiRejected
 from tests.cases import cases
 from tests.etcdpki import make
 from tests.raises import raises

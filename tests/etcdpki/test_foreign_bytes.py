@@ -8,8 +8,8 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from hypothesis import given, settings, strategies as st
 
-from keel.errors import PkiRejected
 from keel.mesh.etcdpki import bundle, certs, crls
+from keel.results.errors import PkiRejected
 from tests.cases import cases
 from tests.etcdpki import make
 from tests.raises import raises

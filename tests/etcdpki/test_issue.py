@@ -8,12 +8,12 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 
-from keel import codec
-from keel.errors import Internal, PkiRejected
+from keel.formats import codec
 from keel.mesh import etcdpki
 from keel.mesh.etcdpki import Credential, certs
 from keel.mesh.etcdpki.certs import Authority, Generation
-from keel.types import LOCALHOST, MeshId, Secret
+from keel.results.errors import Internal, PkiRejected
+from keel.values.types import LOCALHOST, MeshId, Secret
 from tests.cases import cases
 from tests.etcdpki import make
 from tests.raises import raises

@@ -5,8 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from keel import codec
-from keel.errors import StateCorrupt
+from keel.formats import codec
 from keel.mesh.etcdpki.crls import Reason, Revoked
 from keel.mesh.etcdpki.ledger import (
     Event,
@@ -19,7 +18,8 @@ from keel.mesh.etcdpki.ledger import (
     read_ledger,
     unexpired_credentials,
 )
-from keel.record_types import replace
+from keel.results.errors import StateCorrupt
+from keel.values.record_types import replace
 from tests.etcdpki.make import NOW
 from tests.etcdstate.make import address, grant_line, key, ledger
 

@@ -3,10 +3,10 @@
 import pytest
 from cryptography import x509
 
-from keel.errors import Internal, PkiRejected
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdpki.profile import CertificateKind, profile_check
-from keel.types import LOCALHOST
+from keel.results.errors import Internal, PkiRejected
+from keel.values.types import LOCALHOST
 from tests.etcdpki import make
 from tests.etcdpki.defects import CERTIFICATES
 from tests.etcdpki.make import Changes

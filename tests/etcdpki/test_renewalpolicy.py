@@ -5,7 +5,7 @@ from ipaddress import IPv6Address
 
 from keel.mesh.etcdpki import renewalpolicy
 from keel.mesh.etcdpki.renewalpolicy import ChainView, Term
-from keel.record_types import replace
+from keel.values.record_types import replace
 from tests.cases import cases
 from tests.etcdpki import make as pki
 from tests.etcdpki.make import ADDRESS, NOW

@@ -8,12 +8,12 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, ObjectIdentifier
 
-from keel.errors import PkiRejected
 from keel.mesh.etcdpki import Credential, bundle, certs
 from keel.mesh.etcdpki.chain import check_credential
 from keel.mesh.etcdpki.profile import KEY_USAGES, CertificateKind
-from keel.record_types import replace
-from keel.types import LOCALHOST
+from keel.results.errors import PkiRejected
+from keel.values.record_types import replace
+from keel.values.types import LOCALHOST
 from tests.cases import cases
 from tests.etcdpki import make
 from tests.etcdpki.make import ADDRESS, NOW, OTHER_ADDRESS, Changes

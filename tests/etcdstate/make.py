@@ -19,8 +19,8 @@ from keel.mesh.etcdstate.bootstraps import BootstrapAttempt, BootstrapMember
 from keel.mesh.membership import dsse, key_pairs
 from keel.mesh.membership.key_pairs import SigningPair, signing_pair
 from keel.mesh.membership.records import HOLDER, Generation, SignerRecord
-from keel.record_types import replace
-from keel.types import FormationId, MeshId, Nonce, RecordHash, Secret, SigningKey
+from keel.values.record_types import replace
+from keel.values.types import FormationId, MeshId, Nonce, RecordHash, Secret, SigningKey
 from tests.etcdpki import make as pki
 from tests.etcdpki.make import MESH, NOW
 

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from keel import codec
+from keel.formats import codec
 from keel.mesh.etcd.backup import copies, daily, restore_record, snapshots
 from keel.mesh.etcd.ca import stale_signer
 from keel.mesh.etcd.cluster.etcd_package import PackageRecord

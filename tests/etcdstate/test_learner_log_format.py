@@ -3,7 +3,7 @@
 import json
 from pathlib import Path
 
-from keel import codec
+from keel.formats import codec
 from keel.mesh.etcdstate.learnerlog import LearnerLog
 
 

@@ -5,8 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from keel import codec
-from keel.errors import StateCorrupt
+from keel.formats import codec
 from keel.mesh.etcdstate import (
     Cluster,
     Failures,
@@ -24,8 +23,9 @@ from keel.mesh.etcdstate import (
     mend,
     start,
 )
-from keel.record_types import replace
-from keel.types import EtcdClusterId, EtcdMemberId, RecordHash
+from keel.results.errors import StateCorrupt
+from keel.values.record_types import replace
+from keel.values.types import EtcdClusterId, EtcdMemberId, RecordHash
 from tests.etcdpki.make import NOW
 from tests.etcdstate.make import F1, F2, NONCE, key
 

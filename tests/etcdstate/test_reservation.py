@@ -4,11 +4,11 @@ from datetime import timedelta
 
 import pytest
 
-from keel import codec
-from keel.errors import Refused
+from keel.formats import codec
 from keel.mesh.etcdstate import Reservation, reservationfile
 from keel.mesh.etcdstate.reservationfile import RESERVED_FOR
 from keel.mesh.node import store
+from keel.results.errors import Refused
 from tests.cases import cases
 from tests.flow.growing import three_voters
 from tests.flow.world import World

@@ -5,11 +5,11 @@ netns/etcd/test_age.py and the scenarios use the real programs."""
 import hashlib
 from pathlib import Path
 
-from keel.errors import BadSignature
 from keel.mesh.membership.key_pairs import seal, unseal, wg_pair
 from keel.ports import Completed, Random
+from keel.results.errors import BadSignature
 from keel.spec import recipient
-from keel.types import Secret, WgKey
+from keel.values.types import Secret, WgKey
 from tests.fakes.machine import Call
 
 MAGIC = b"age-encryption.org/v1\n"

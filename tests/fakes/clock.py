@@ -12,7 +12,7 @@ from pathlib import Path
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 
-from keel.types import Secret
+from keel.values.types import Secret
 
 START = datetime(2026, 1, 1, tzinfo=UTC)
 PLAYED_OUT_SECONDS = 900.0

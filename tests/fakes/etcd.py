@@ -31,7 +31,6 @@ from typing import Any
 
 from cryptography import x509
 
-from keel.errors import EtcdError
 from keel.mesh.etcd.backup.raft_log import read
 from keel.mesh.etcd.backup.salvage import REVISION_BUMP
 from keel.mesh.etcd.errors import GrpcCode
@@ -53,9 +52,10 @@ from keel.ports.etcd import (
     StoredKey,
     Transfers,
 )
-from keel.record_types import replace
+from keel.results.errors import EtcdError
 from keel.system.snapshot_file import SnapshotKeys, SnapshotReader
-from keel.types import LOCALHOST, Secret
+from keel.values.record_types import replace
+from keel.values.types import LOCALHOST, Secret
 from tests.fakes import boltdb, raftlog
 from tests.fakes.host import FakeNode
 from tests.fakes.machine import Call

@@ -9,13 +9,13 @@ from functools import partial
 from pathlib import Path
 
 from keel.entrypoints import channel
-from keel.errors import DiskTrouble, KeelError
 from keel.mesh.channel import worker_api
 from keel.mesh.channel.refusals import refusal_of
 from keel.mesh.handlers import worker
 from keel.ports import Host
-from keel.record_types import replace
+from keel.results.errors import DiskTrouble, KeelError
 from keel.system.files import DurableFiles
+from keel.values.record_types import replace
 from tests.fakes.host import FakeNode, NodeOverlay
 
 WRITABLE = ("var/lib/keel", "run/keel")

@@ -5,7 +5,7 @@ from functools import partial
 from ipaddress import IPv4Address, IPv6Address
 
 from keel.ports.packets import Flow
-from keel.types import RELAY_NETWORK, Endpoint
+from keel.values.types import RELAY_NETWORK, Endpoint
 from tests.fakes.host import FakeNode
 from tests.fakes.wireguard import Device
 

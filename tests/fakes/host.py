@@ -8,18 +8,18 @@ from ipaddress import IPv4Address, IPv6Address
 from pathlib import Path
 from typing import Literal, NoReturn
 
-from keel.errors import DeadlinePassed, EtcdError, KeelError
 from keel.mesh.channel.refusals import plain
 from keel.mesh.handlers import worker
-from keel.paths import Paths
+from keel.places.paths import Paths
+from keel.places.unit_names import PASSES_UNIT
 from keel.ports import Channel, Host
 from keel.ports.etcd import EtcdApi, EtcdAt
 from keel.ports.snapshots import OpenMember, OpenSnapshot
+from keel.results.errors import DeadlinePassed, EtcdError, KeelError
 from keel.system.etcd import EtcdUnit
 from keel.system.files import DurableFiles
 from keel.system.snapshots import SnapshotDisk
-from keel.types import Endpoint
-from keel.unit_names import PASSES_UNIT
+from keel.values.types import Endpoint
 from tests.fakes import age
 from tests.fakes.clock import NodeClock, SeededChance, VirtualClock
 from tests.fakes.disk import RecordingDisk

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
 
 from keel.ports.links import MAIN_TABLE, Link, Rule
-from keel.types import RELAY_NETWORK
+from keel.values.types import RELAY_NETWORK
 from tests.fakes.wireguard import Device
 
 Address = IPv4Address | IPv6Address

@@ -9,14 +9,14 @@ from functools import partial
 from ipaddress import IPv4Address, IPv6Address
 from pathlib import Path
 
-from keel.errors import AlertFailed, DeadlinePassed, DiskTrouble, ProcFailed
+from keel.places.unit_names import FAST_TIMER
 from keel.ports import Clock, Completed, Console, UnitRuns, UnitState
 from keel.ports.alerts import News
 from keel.ports.packets import Count, Flow
 from keel.ports.units import UnitFailure
+from keel.results.errors import AlertFailed, DeadlinePassed, DiskTrouble, ProcFailed
 from keel.system.locks import Flocks
-from keel.types import Endpoint
-from keel.unit_names import FAST_TIMER
+from keel.values.types import Endpoint
 from tests.fakes.effects import Effects
 
 

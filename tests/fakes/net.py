@@ -20,11 +20,11 @@ from ipaddress import IPv4Address, IPv6Address
 from pathlib import Path
 from typing import Literal
 
-from keel.errors import PeerError
 from keel.mesh.membership import dsse
 from keel.ports import Meanwhile
-from keel.record_types import replace
-from keel.types import RELAY_NETWORK, Endpoint
+from keel.results.errors import PeerError
+from keel.values.record_types import replace
+from keel.values.types import RELAY_NETWORK, Endpoint
 from tests.fakes import firewall
 from tests.fakes.clock import VirtualClock
 from tests.fakes.effects import Crash

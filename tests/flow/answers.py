@@ -2,7 +2,7 @@
 
 from keel.mesh import etcd_hooks
 from keel.mesh.handlers import dispatch
-from keel.record_types import replace
+from keel.values.record_types import replace
 
 
 def lies(world, name, **twists):

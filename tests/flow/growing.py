@@ -5,7 +5,7 @@ from pathlib import Path
 from keel.mesh.etcdstate.state import State
 from keel.mesh.monitoring.deciding.etcd_report import EtcdReport
 from keel.mesh.monitoring.observing import status
-from keel.types import LOCALHOST
+from keel.values.types import LOCALHOST
 from tests.fakes.etcd import Cluster
 from tests.flow.arranged import arranged
 from tests.flow.world import World

@@ -9,7 +9,7 @@ from keel.mesh.etcdstate import files
 from keel.mesh.membership import dsse
 from keel.mesh.monitoring.deciding.status_document import to_json
 from keel.ports import Host
-from keel.record_types import replace
+from keel.values.record_types import replace
 from tests.flow.world import World
 
 

@@ -16,7 +16,7 @@ from typing import Any
 from keel.cli.command_types import lines_report
 from keel.cli.status_text import status_lines
 from keel.mesh.monitoring.deciding.status_document import Status, to_json
-from keel.record_types import replace
+from keel.values.record_types import replace
 
 GOLDEN = Path(__file__).parent / "golden"
 WHOLE = GOLDEN / "up.txt"

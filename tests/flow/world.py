@@ -11,7 +11,6 @@ from typing import cast
 
 from keel.entrypoints.command import plan_command
 from keel.entrypoints.etcdguard import LEADER_SECONDS
-from keel.errors import EtcdError, KeelError, Refused
 from keel.mesh import etcd, etcd_hooks
 from keel.mesh.etcd.backup import copies, daily, held_copy
 from keel.mesh.etcd.cluster.quorum_policy import Override
@@ -44,11 +43,7 @@ from keel.mesh.reach.path_policy import CHECK_SECONDS
 from keel.mesh.reconcile import start_query, sync, tend
 from keel.mesh.reconcile.repair.retry import run_with_repair
 from keel.mesh.wireguard import commit_confirm
-from keel.outcome import Done, Incomplete, Plan, StepResult
-from keel.ports import Host
-from keel.spec.model import Spec
-from keel.types import Nonce
-from keel.unit_names import (
+from keel.places.unit_names import (
     ALERT_UNIT,
     BACKUP_UNIT,
     ENABLED_UNITS,
@@ -58,6 +53,11 @@ from keel.unit_names import (
     TEND_TIMER,
     TEND_UNIT,
 )
+from keel.ports import Host
+from keel.results.errors import EtcdError, KeelError, Refused
+from keel.results.outcome import Done, Incomplete, Plan, StepResult
+from keel.spec.model import Spec
+from keel.values.types import Nonce
 from tests.fakes import fence
 from tests.fakes.effects import Crash
 from tests.fakes.etcd import UNIT as ETCD_UNIT, FakeEtcd

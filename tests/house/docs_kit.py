@@ -5,7 +5,7 @@ import functools
 from pathlib import Path
 
 import keel
-from keel import rule_names
+from keel.results import rule_names
 
 REPOSITORY = Path(keel.__file__).parent.parent
 DOCS = REPOSITORY / "docs"

@@ -1,4 +1,4 @@
-"""Finds the records that keel.codec may have to decode."""
+"""Finds the records that keel.formats.codec may have to decode."""
 
 import ast
 import importlib

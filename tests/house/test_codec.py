@@ -1,4 +1,4 @@
-"""The invariants of keel.codec."""
+"""The invariants of keel.formats.codec."""
 
 from collections.abc import Mapping
 from datetime import UTC, datetime
@@ -10,9 +10,9 @@ from typing import NewType, get_args, get_origin
 import pytest
 from msgspec import Struct, field, structs
 
-from keel import codec
-from keel.errors import BadValue, StateCorrupt
-from keel.types import Endpoint, NodeName, SigningKey
+from keel.formats import codec
+from keel.results.errors import BadValue, StateCorrupt
+from keel.values.types import Endpoint, NodeName, SigningKey
 from tests.cases import cases
 from tests.house.records_kit import decoded_records
 

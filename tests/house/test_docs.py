@@ -6,9 +6,9 @@ import re
 
 import pytest
 
-from keel import errors
 from keel.mesh.monitoring.alerting import blackout
 from keel.mesh.monitoring.problems.catalog import WARNINGS
+from keel.results import errors
 from keel.spec.model import Spec
 from keel.spec.parse import as_document
 from tests.house.docs_kit import DOCS, REPOSITORY, raised_rules

@@ -4,7 +4,7 @@ import hashlib
 from ipaddress import IPv6Address, IPv6Network
 
 from keel.ports import WgPeer
-from keel.types import LOCALHOST, Secret
+from keel.values.types import LOCALHOST, Secret
 from tests.fakes.etcd import FakeEtcd
 from tests.fakes.net import FakeNet
 from tests.fakes.wireguard import public_of

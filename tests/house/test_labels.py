@@ -62,7 +62,7 @@ def test_a_label_is_cited_in_its_own_module_and_after_a_sentence(directory):
         ("x = 1  # The file is written first (A1, B2).", ["B2 is not defined here"]),
         ("x = 1  # (A1)", ["A1 is not in parentheses after a sentence"]),
         ('"""A1."""', ["A1 is not in parentheses after a sentence"]),
-        ("# See (keel.codec, A1).", ["A1 is not in parentheses after a sentence"]),
+        ("# See (keel.formats.codec, A1).", ["A1 is not in parentheses after a sentence"]),
     ],
 )
 def test_each_misuse_of_a_label_is_found(line, expected):

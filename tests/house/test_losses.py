@@ -8,8 +8,8 @@ import re
 from collections import defaultdict
 from pathlib import Path
 
-from keel import rule_names
 from keel.mesh.monitoring.problems.codes import Code
+from keel.results import rule_names
 from tests.house.docs_kit import COMMANDS, DOCS, REASONS, REPOSITORY, modules
 
 LIST = Path(__file__).with_name("losses.txt")

@@ -42,7 +42,7 @@ def test_every_path_in_the_text_exists(page):
 
 
 def test_a_wrong_path_is_found():
-    text = "`keel/old_formats.py`, `keel/mesh/old_formats.py` and `netns/absent NAME`"
+    text = "`keel/formats/old_formats.py`, `keel/mesh/old_formats.py` and `netns/absent NAME`"
     assert missing(text, BASES[DESIGN]) == ["keel/mesh/old_formats.py", "netns/absent"]
 
 

@@ -1,4 +1,4 @@
-"""keel/old_formats.py shows every old format, so no other module reads one on its own."""
+"""keel/formats/old_formats.py shows every old format, so no other module reads one on its own."""
 
 import re
 
@@ -6,7 +6,7 @@ from tests.house.docs_kit import REPOSITORY, modules
 
 OLD_RELEASE = re.compile(r"\b(keel|release|version|before) 0\.\d", re.IGNORECASE)
 NOT_ABOUT_OLD_STATE = {
-    "keel/old_formats.py": "the table itself",
+    "keel/formats/old_formats.py": "the table itself",
 }
 
 

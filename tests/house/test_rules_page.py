@@ -3,7 +3,7 @@
 import ast
 import re
 
-from keel import rule_names
+from keel.results import rule_names
 from tests.house.docs_kit import DOCS, REPOSITORY, modules, raised_rules
 
 RULE = re.compile(r"[a-z]+(?:-[a-z]+)+")
@@ -52,4 +52,4 @@ def test_no_flow_compares_a_rule_with_a_literal():
         for part in ast.walk(operand)
         if isinstance(part, ast.Constant)
     ]
-    assert found == [], "use a constant of keel.rule_names"
+    assert found == [], "use a constant of keel.results.rule_names"

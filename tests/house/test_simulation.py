@@ -7,7 +7,7 @@ import pytest
 
 from keel.cli.command_tree import TREE
 from keel.cli.command_types import Entry
-from keel.remedy import Case, Place, documents, run, when
+from keel.results.remedy import Case, Place, documents, run, when
 from tests.simulation import choice, hints, judge, play
 from tests.simulation.fault import Fault
 from tests.simulation.follower import Follower

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import keel
 from keel.mesh.node.last_pass import SILENT_SECONDS
-from keel.paths import Paths
+from keel.places.paths import Paths
 
 SYSTEMD = Path(keel.__file__).parent.parent / "systemd"
 

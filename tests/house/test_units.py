@@ -13,10 +13,10 @@ from keel.cli import parser
 from keel.cli.command_tree import TREE
 from keel.mesh.channel.limits import SLOW, Limits
 from keel.mesh.etcdconf import render_drop_in
-from keel.parallel import MAX_THREADS
-from keel.paths import Paths
+from keel.places.paths import Paths
+from keel.places.unit_names import PASSES
+from keel.ports.parallel import MAX_THREADS
 from keel.spec.model import DEFAULT_INTERFACE
-from keel.unit_names import PASSES
 from tests.cases import cases
 from tests.fakes import fence
 

@@ -4,12 +4,13 @@ from datetime import timedelta
 
 import pytest
 
-from keel import codec, record_types
-from keel.errors import Refused
+from keel.formats import codec
 from keel.mesh.invite.checks import authenticate, validate
 from keel.mesh.invite.messages import MAX_REQUEST_BYTES, REQUEST_KIND, frame_request
 from keel.mesh.membership import dsse
-from keel.types import Endpoint, MeshId, NodeName
+from keel.results.errors import Refused
+from keel.values import record_types
+from keel.values.types import Endpoint, MeshId, NodeName
 from tests.cases import cases
 from tests.channelkit import (
     JOINER,

@@ -1,7 +1,7 @@
 """The `keel mesh accept` command that a join prints, and which addresses count as private."""
 
 from keel.mesh.invite import fallback
-from keel.types import Endpoint, InviteId
+from keel.values.types import Endpoint, InviteId
 from tests.cases import cases
 
 INVITE = InviteId("0123456789abcdef" * 2)

@@ -1,11 +1,11 @@
 """Malformed fields of a join request, and an empty invite ID, are refused."""
 
-from keel import codec
-from keel.errors import Refused
+from keel.formats import codec
 from keel.mesh.invite.checks import authenticate, validate
 from keel.mesh.invite.invite_state import find_invite
 from keel.mesh.invite.messages import MAX_ENDPOINTS, REQUEST_KIND, frame_request
 from keel.mesh.membership import dsse
+from keel.results.errors import Refused
 from tests.cases import cases
 from tests.channelkit import JOINER, KEYS, MESH, NOW, invite, join_view, request
 from tests.raises import raises

@@ -4,8 +4,7 @@ from datetime import timedelta
 
 import pytest
 
-from keel import codec, record_types
-from keel.errors import BadValue, Refused
+from keel.formats import codec
 from keel.mesh.invite.invite_state import (
     LIFE,
     InvitePhase,
@@ -16,7 +15,9 @@ from keel.mesh.invite.invite_state import (
     may_forget,
     new_invite,
 )
-from keel.types import InviteId
+from keel.results.errors import BadValue, Refused
+from keel.values import record_types
+from keel.values.types import InviteId
 from tests.cases import cases
 from tests.channelkit import (
     CLAIMED_ADDRESS,

@@ -2,8 +2,6 @@
 
 import pytest
 
-from keel import record_types
-from keel.errors import PeerError, Refused
 from keel.mesh.channel.messages import message_hash
 from keel.mesh.channel.refusals import UNPROVEN_ANSWER, Refusal
 from keel.mesh.invite.messages import (
@@ -18,6 +16,8 @@ from keel.mesh.invite.messages import (
 )
 from keel.mesh.invite.token import EtcdHint
 from keel.mesh.membership import dsse
+from keel.results.errors import PeerError, Refused
+from keel.values import record_types
 from tests.cases import cases
 from tests.channelkit import INVITE, INVITER, KEYS, MESH, NOW, OTHER, nonce, request, sealed
 from tests.raises import raises

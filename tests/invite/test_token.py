@@ -7,11 +7,11 @@ from ipaddress import IPv6Address, IPv6Network
 
 import pytest
 
-from keel import record_types
-from keel.errors import Refused
 from keel.mesh.invite.token import EtcdHint, Token, derive, encode_token, parse_token
 from keel.mesh.wireguard.firewall import invite_range
-from keel.types import Endpoint, NodeName
+from keel.results.errors import Refused
+from keel.values import record_types
+from keel.values.types import Endpoint, NodeName
 from tests.cases import cases
 from tests.channelkit import INVITE, KEYS, MESH, NOW, PREFIX, SECRET, TOKEN
 from tests.raises import raises

@@ -5,7 +5,7 @@ from ipaddress import ip_address, ip_interface, ip_network
 from keel.mesh.lifecycle import adopt_plan
 from keel.mesh.reach.messages import MemberPath, PathKind
 from keel.ports.links import Link
-from keel.types import Endpoint
+from keel.values.types import Endpoint
 from tests.flow.lifecycle.adopt_kit import old_peer
 
 

@@ -2,12 +2,12 @@
 
 import pytest
 
-from keel.errors import Refused
 from keel.mesh.lifecycle import removal_policy
 from keel.mesh.lifecycle.removal_policy import RemovalView
 from keel.mesh.membership.record_builder import Right
 from keel.mesh.node.pending_change import Means
-from keel.record_types import replace
+from keel.results.errors import Refused
+from keel.values.record_types import replace
 from tests.raises import raises
 
 VIEW = RemovalView(

@@ -14,7 +14,7 @@ from keel.mesh.membership.records import (
     RecoveryKey,
     SignerCopy,
 )
-from keel.types import RecordHash
+from keel.values.types import RecordHash
 from tests.factories_mesh import ROOT, Mesh, at, key, nonce, seal, wg
 
 MESH = Mesh()

@@ -7,11 +7,11 @@ import json
 import pytest
 from msgspec import Struct
 
-from keel.errors import BadSignature, BadValue
 from keel.mesh.membership import dsse, key_pairs
 from keel.mesh.membership.dsse import Signature
-from keel.record_types import replace
-from keel.types import Fingerprint, Secret
+from keel.results.errors import BadSignature, BadValue
+from keel.values.record_types import replace
+from keel.values.types import Fingerprint, Secret
 from tests.cases import cases
 
 PAIR = key_pairs.signing_pair(Secret(bytes(range(32))))

@@ -2,11 +2,11 @@
 
 import pytest
 
-from keel import codec
-from keel.errors import BadValue
+from keel.formats import codec
 from keel.mesh.membership import dsse, roster
 from keel.mesh.membership.records import Genesis
 from keel.mesh.membership.validation import read
+from keel.results.errors import BadValue
 from tests.cases import cases
 from tests.factories_mesh import Mesh, key, seal
 

@@ -8,8 +8,8 @@ from keel.mesh.membership import roster
 from keel.mesh.membership.flood_ranking import MAX_DEPTH
 from keel.mesh.membership.members import view
 from keel.mesh.membership.records import KINDS, MAX_LISTED
-from keel.record_types import replace
-from keel.types import RecordHash
+from keel.values.record_types import replace
+from keel.values.types import RecordHash
 from tests.cases import cases
 from tests.factories_mesh import Mesh, key, seal
 

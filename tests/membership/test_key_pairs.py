@@ -4,9 +4,9 @@ import base64
 
 import pytest
 
-from keel.errors import BadValue
 from keel.mesh.membership import key_pairs
-from keel.types import Secret, SigningKey
+from keel.results.errors import BadValue
+from keel.values.types import Secret, SigningKey
 from tests.cases import cases
 
 SEED = Secret(bytes(range(32)))

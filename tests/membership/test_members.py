@@ -2,10 +2,10 @@
 
 import pytest
 
-from keel.errors import Refused
 from keel.mesh.membership.members import chain, find, view
-from keel.record_types import replace
-from keel.types import Capability, Endpoint, NodeName
+from keel.results.errors import Refused
+from keel.values.record_types import replace
+from keel.values.types import Capability, Endpoint, NodeName
 from tests.cases import cases
 from tests.factories_mesh import Mesh, key, seal, wg
 from tests.raises import raises

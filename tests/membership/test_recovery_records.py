@@ -2,7 +2,6 @@
 
 import pytest
 
-from keel.errors import BadSignature
 from keel.mesh.channel.exchange import MAX_HASHES
 from keel.mesh.membership import dsse
 from keel.mesh.membership.records import (
@@ -17,7 +16,8 @@ from keel.mesh.membership.records import (
     UNKNOWN,
     SignerCopy,
 )
-from keel.record_types import fields_of, replace
+from keel.results.errors import BadSignature
+from keel.values.record_types import fields_of, replace
 from tests.cases import cases
 from tests.factories_mesh import envelope_of, forged, hashed, key, seal
 from tests.membership.recovery_kit import (

@@ -1,12 +1,12 @@
 """Merging rosters, and their bounds."""
 
-from keel.errors import Refused
 from keel.mesh.membership import dsse, roster
 from keel.mesh.membership.members import view
 from keel.mesh.membership.records import KINDS, MAX_CRL_BYTES, MAX_LISTED, UNKNOWN
 from keel.mesh.membership.roster import MAX_BATCH, MAX_KIND_BYTES
-from keel.record_types import replace
-from keel.types import RecordHash
+from keel.results.errors import Refused
+from keel.values.record_types import replace
+from keel.values.types import RecordHash
 from tests.cases import cases
 from tests.factories_mesh import Mesh, envelope_of, forged, genesis, key, seal
 from tests.raises import raises

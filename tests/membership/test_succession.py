@@ -4,7 +4,7 @@ import pytest
 
 from keel.mesh.membership import commands, succession
 from keel.mesh.membership.members import view
-from keel.record_types import replace
+from keel.values.record_types import replace
 from tests.factories_mesh import Mesh, key, seal
 
 MESH = Mesh()

@@ -2,7 +2,7 @@
 
 import json
 
-from keel import codec
+from keel.formats import codec
 from keel.mesh.membership import trust_store
 from keel.mesh.membership.trust_store import Origin, TrustRoot, TrustStore
 from tests.factories_mesh import at, key

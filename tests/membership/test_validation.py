@@ -5,14 +5,14 @@ import json
 
 import pytest
 
-from keel.errors import BadSignature, BadValue, KeelError, Refused
 from keel.mesh.membership import dsse, key_pairs
 from keel.mesh.membership.addressing import address_of, mesh_id_of, prefix_of
 from keel.mesh.membership.records import MAX_RECORD_BYTES, MAX_ROOT_BYTES, Direction, SigningRecord
 from keel.mesh.membership.validation import read, read_genesis, record_names
 from keel.mesh.wireguard.firewall import invite_range
-from keel.record_types import replace
-from keel.types import MeshId, SigningKey
+from keel.results.errors import BadSignature, BadValue, KeelError, Refused
+from keel.values.record_types import replace
+from keel.values.types import MeshId, SigningKey
 from tests.cases import cases
 from tests.factories_mesh import Mesh, at, envelope_of, forged, genesis, key, pair, seal
 from tests.raises import raises

@@ -5,7 +5,7 @@ from datetime import UTC, datetime, timedelta
 from keel.mesh.monitoring.alerting import alert_records, alert_state, notices
 from keel.mesh.monitoring.alerting.alert_records import MAX_OPEN, Alerts, Event
 from keel.mesh.monitoring.problems.catalog import warn
-from keel.record_types import replace
+from keel.values.record_types import replace
 
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
 HOLD, REMIND = timedelta(minutes=5), timedelta(days=1)

@@ -4,7 +4,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from keel import codec
+from keel.formats import codec
 from keel.mesh.monitoring.alerting import alert_state, chat_text
 from keel.mesh.monitoring.alerting.alert_records import MAX_HISTORY, MAX_OPEN, Alerts, Event
 from keel.mesh.monitoring.alerting.notices import Notice, mark_logged

@@ -7,7 +7,7 @@ import pytest
 
 from keel.mesh.reach.messages import MemberPath, PathKind
 from keel.mesh.reach.tolerance import Link, LinkKind, Tolerance, Topology, fault_tolerance
-from keel.types import Endpoint
+from keel.values.types import Endpoint
 from tests.cases import cases
 
 ENDPOINT = Endpoint.parse("203.0.113.1:51820")

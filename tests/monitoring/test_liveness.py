@@ -14,7 +14,7 @@ from keel.mesh.monitoring.deciding.liveness import (
     silent_seconds,
     take,
 )
-from keel.types import Endpoint
+from keel.values.types import Endpoint
 from tests.cases import cases
 from tests.wireguard.wgconf_kit import PUBLIC, make_device, make_key, make_state
 

@@ -6,8 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from keel import codec
-from keel.errors import StateCorrupt
+from keel.formats import codec
 from keel.mesh.node import pending_change
 from keel.mesh.node.pending_change import (
     Means,
@@ -16,8 +15,9 @@ from keel.mesh.node.pending_change import (
     Settings,
     SettingsChange,
 )
-from keel.record_types import replace
-from keel.types import Nonce, SigningKey
+from keel.results.errors import StateCorrupt
+from keel.values.record_types import replace
+from keel.values.types import Nonce, SigningKey
 from tests.cases import cases
 
 NOW = datetime(2026, 1, 1, tzinfo=UTC)

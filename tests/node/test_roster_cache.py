@@ -5,8 +5,8 @@ import gc
 from keel.mesh.membership.records import MAX_LISTED
 from keel.mesh.membership.roster import Roster
 from keel.mesh.node import store
-from keel.record_types import replace
-from keel.types import RecordHash
+from keel.values.record_types import replace
+from keel.values.types import RecordHash
 from tests.factories_mesh import Mesh, genesis, seal
 from tests.flow.world import World
 

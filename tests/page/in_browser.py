@@ -5,9 +5,9 @@ import pytest
 from keel.cli.page import backups, html
 from keel.cli.status import collect_status
 from keel.ports.page_server import Page
-from keel.record_types import replace
 from keel.system import page_server
 from keel.system.clock import SystemClock
+from keel.values.record_types import replace
 from tests.flow.arranged import given
 from tests.flow.growing import three_voters
 from tests.page.chromium import DESKTOP, PHONE, chromium

@@ -16,7 +16,7 @@ from keel.mesh.monitoring.deciding.status_document import CheckRow, FailureRow, 
 from keel.mesh.monitoring.deciding.verdict import MemberState
 from keel.mesh.monitoring.problems.problem import Problem, Severity
 from keel.mesh.reach.tolerance import LinkKind
-from keel.record_types import replace
+from keel.values.record_types import replace
 
 MARKUP = (
     "<b id=x>\"'></title></style></text></svg></code><script>window.ran=1</script>"

@@ -8,8 +8,8 @@ from html import unescape
 import pytest
 
 from keel.cli.status import collect_status
-from keel.errors import Exit
-from keel.record_types import replace
+from keel.results.errors import Exit
+from keel.values.record_types import replace
 from tests.fakes.page_server import SECRET
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed

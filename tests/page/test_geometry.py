@@ -9,7 +9,7 @@ from keel.cli.page import drawing, timeline
 from keel.cli.status import collect_status
 from keel.mesh.monitoring.deciding.status_document import PathRow
 from keel.mesh.reach.tolerance import LinkKind
-from keel.record_types import replace
+from keel.values.record_types import replace
 from tests.flow.growing import three_voters
 from tests.page.pages_kit import with_members
 

@@ -2,9 +2,9 @@
 
 import pytest
 
-from keel import codec
-from keel.errors import BadValue
+from keel.formats import codec
 from keel.mesh.reach.messages import MAX_PATHS, ReachAnswer
+from keel.results.errors import BadValue
 
 KEY = "a" * 64
 DIRECT = {"member": KEY, "kind": "direct", "endpoint": "203.0.113.7:51820"}

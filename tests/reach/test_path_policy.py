@@ -4,7 +4,7 @@ from datetime import UTC, datetime, timedelta
 
 from keel.mesh.reach import path_policy
 from keel.mesh.reach.path_policy import CHECK_SECONDS, Attempt, Candidates, Track
-from keel.types import Endpoint
+from keel.values.types import Endpoint
 from tests.cases import cases
 from tests.wireguard.wgconf_kit import make_state
 

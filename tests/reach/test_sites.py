@@ -8,7 +8,7 @@ import pytest
 from keel.mesh.membership.members import Member
 from keel.mesh.reach import site_loss, sites
 from keel.mesh.reach.tolerance import Topology
-from keel.types import Endpoint
+from keel.values.types import Endpoint
 
 NO_REPORTS = Topology(reports={}, can_relay=frozenset())
 

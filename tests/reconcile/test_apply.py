@@ -4,15 +4,15 @@ import pytest
 
 from keel.cli import spec as cli_spec
 from keel.entrypoints.command import plan_command
-from keel.errors import DiskTrouble, KeelError, Refused, SpecError
 from keel.mesh.lifecycle import create
 from keel.mesh.node import spec_file, store
 from keel.mesh.reconcile import apply, spec_plan
 from keel.mesh.reconcile.diff import Action
 from keel.mesh.wireguard import tunnel
-from keel.record_types import replace
+from keel.places.unit_names import ENABLED_UNITS
+from keel.results.errors import DiskTrouble, KeelError, Refused, SpecError
 from keel.spec.model import Overlay, Spec
-from keel.unit_names import ENABLED_UNITS
+from keel.values.record_types import replace
 from tests.fakes.effects import crash_points
 from tests.fakes.net import FakeNet
 from tests.flow.world import World

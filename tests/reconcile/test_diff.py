@@ -6,12 +6,12 @@ import pytest
 from keel.mesh.etcd.local import plan as local_plan
 from keel.mesh.reconcile import diff
 from keel.mesh.reconcile.diff import Action, NodeView, decide, differences, etcd_differences
-from keel.outcome import Plan, Step
+from keel.places.unit_names import ENABLED_UNITS
 from keel.ports import UnitState, WgBackend, WgDevice, WgPeerState
-from keel.record_types import replace
+from keel.results.outcome import Plan, Step
 from keel.spec.model import Network, Spec, TcpBound
-from keel.types import Capability, WgKey
-from keel.unit_names import ENABLED_UNITS
+from keel.values.record_types import replace
+from keel.values.types import Capability, WgKey
 from tests.cases import cases
 
 ADDRESS = IPv6Address("fd12:3456:789a::1")

@@ -9,7 +9,7 @@ from datetime import timedelta
 
 from keel.entrypoints.composition_root import newest_client_files
 from keel.mesh.etcdpki import parse_credential
-from keel.types import Secret
+from keel.values.types import Secret
 
 UNITS = {"m": timedelta(minutes=1), "d": timedelta(days=1), "y": timedelta(days=365)}
 

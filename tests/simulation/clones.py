@@ -7,7 +7,7 @@ tunnel to the original, because its router drops the packets from the copy's add
 
 from functools import partial
 
-from keel.types import RELAY_NETWORK
+from keel.values.types import RELAY_NETWORK
 
 
 def plug_card(node, mac):

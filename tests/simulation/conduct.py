@@ -13,9 +13,9 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
 
-from keel.errors import Exit
 from keel.mesh.etcd.local import disk_age
-from keel.unit_names import ETCD_UNIT
+from keel.places.unit_names import ETCD_UNIT
+from keel.results.errors import Exit
 from tests.fakes.etcd import Cluster
 from tests.flow.commands import typed
 from tests.simulation.fault import Fault

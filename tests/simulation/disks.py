@@ -6,9 +6,9 @@ from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 
-from keel.errors import EtcdError
 from keel.mesh.etcd.local import disk_age
-from keel.unit_names import ETCD_UNIT
+from keel.places.unit_names import ETCD_UNIT
+from keel.results.errors import EtcdError
 from tests.fakes.disk import Primitive
 from tests.fakes.effects import Crash
 from tests.fakes.host import VOLATILE

@@ -8,9 +8,9 @@ import re
 from dataclasses import replace
 from pathlib import Path
 
-from keel.errors import Exit
-from keel.remedy import Place
-from keel.unit_names import ETCD_UNIT
+from keel.places.unit_names import ETCD_UNIT
+from keel.results.errors import Exit
+from keel.results.remedy import Place
 from tests.simulation import health, hints, judge, last_data, obstacles, space
 from tests.simulation.fault import Fault
 from tests.simulation.hints import EACH_MEMBER

@@ -2,10 +2,10 @@
 
 from dataclasses import dataclass
 
-from keel.errors import Exit
 from keel.mesh.etcdstate import files
-from keel.types import LOCALHOST
-from keel.unit_names import ETCD_UNIT, FAST_TIMER
+from keel.places.unit_names import ETCD_UNIT, FAST_TIMER
+from keel.results.errors import Exit
+from keel.values.types import LOCALHOST
 from tests.simulation import hints
 from tests.simulation.fault import Fault
 

@@ -8,7 +8,7 @@ import re
 import shlex
 from dataclasses import dataclass, replace
 
-from keel.remedy import Case, Condition, Place
+from keel.results.remedy import Case, Condition, Place
 
 NAME = r"[a-z](?:~[0-9a-f]+)?\b"
 PLACES = (

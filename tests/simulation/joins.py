@@ -1,6 +1,6 @@
 """The operator's invites and joins, which need a token to be carried between two machines."""
 
-from keel.errors import Exit
+from keel.results.errors import Exit
 
 
 class Joins:

@@ -11,8 +11,8 @@ import shlex
 from dataclasses import dataclass, field
 from itertools import takewhile
 
-from keel.errors import Exit
-from keel.remedy import Case, Place
+from keel.results.errors import Exit
+from keel.results.remedy import Case, Place
 from tests.simulation import hints
 from tests.simulation.fault import Fault
 

@@ -2,7 +2,7 @@
 
 from keel.mesh.etcdstate.signer import verified_signer
 from keel.mesh.etcdstate.state import State
-from keel.remedy import Case, Place
+from keel.results.remedy import Case, Place
 from tests.simulation.hints import EACH_MEMBER
 
 

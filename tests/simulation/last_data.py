@@ -1,6 +1,6 @@
 """Follows the manual's section for a mesh in which only a switched-off member has etcd's data."""
 
-from keel.errors import Exit
+from keel.results.errors import Exit
 from tests.simulation.fault import Fault
 
 SECTION = '"No running member has any data" in docs/recovery.md'

@@ -9,8 +9,8 @@ import os
 from dataclasses import dataclass
 from functools import partial
 
+from keel.places.unit_names import ETCD_UNIT
 from keel.ports.etcd import Transfers
-from keel.unit_names import ETCD_UNIT
 from tests.fakes import boltdb
 from tests.fakes.etcd import Process
 

@@ -7,7 +7,7 @@ hint is still there, its command must work. An obstacle explains only one refusa
 import re
 from enum import StrEnum
 
-from keel.errors import Exit
+from keel.results.errors import Exit
 from tests.simulation import health, hints
 
 ONLINE = re.compile(r"bring [^.]+ online|start as many members")

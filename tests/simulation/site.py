@@ -13,13 +13,13 @@ from dataclasses import dataclass, field
 from functools import partial
 from string import ascii_lowercase
 
-from keel.errors import Exit, Internal, KeelError
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import members, roster
 from keel.mesh.node import store
 from keel.mesh.reach.path_policy import CHECK_SECONDS
-from keel.types import RELAY_NETWORK
-from keel.unit_names import FAST_TIMER, SYNC_TIMER, TEND_TIMER
+from keel.places.unit_names import FAST_TIMER, SYNC_TIMER, TEND_TIMER
+from keel.results.errors import Exit, Internal, KeelError
+from keel.values.types import RELAY_NETWORK
 from tests.fakes.effects import Crash
 from tests.flow.commands import typed
 from tests.flow.held import status_json

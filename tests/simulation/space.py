@@ -3,7 +3,7 @@
 import re
 from functools import partial
 
-from keel.unit_names import ETCD_UNIT
+from keel.places.unit_names import ETCD_UNIT
 from tests.flow.faults.full_disk import Refusing, Trouble
 
 MB = 1 << 20

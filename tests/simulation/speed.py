@@ -20,7 +20,7 @@ from keel.mesh.node import spec_file, store
 from tests.fakes import etcd as fake_etcd
 
 PURE = {
-    "keel.codec": ("loads",),
+    "keel.formats.codec": ("loads",),
     "keel.mesh.etcdpki.bundle": ("parse_bundle", "from_der"),
     "keel.mesh.etcdpki.certs": (
         "der",

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from keel.mesh.etcd.errors import GrpcCode
-from keel.types import LOCALHOST
+from keel.values.types import LOCALHOST
 from tests.fakes.etcd import FakeGateway
 
 LARGE_BYTES = 8000

@@ -10,8 +10,8 @@ the two other outcomes with real etcd:
 import json
 from functools import partial
 
+from keel.places.unit_names import ETCD_UNIT
 from keel.ports.units import UnitFailure
-from keel.unit_names import ETCD_UNIT
 from tests.simulation.fault import Fault
 from tests.simulation.writes import Excuse
 

@@ -11,8 +11,8 @@ from enum import Enum
 from functools import partial
 from pathlib import Path
 
-from keel.errors import EtcdError, Exit
-from keel.types import LOCALHOST
+from keel.results.errors import EtcdError, Exit
+from keel.values.types import LOCALHOST
 from tests.fakes import etcd as fake_etcd, raftlog
 from tests.simulation.fault import Fault
 from tests.simulation.forks import Forks

@@ -2,7 +2,7 @@
 
 import pytest
 
-from keel.errors import SpecError
+from keel.results.errors import SpecError
 from keel.spec.edit import add_entry, remove, set_value, written_value
 from tests.cases import cases
 

@@ -7,7 +7,6 @@ import pytest
 from keel.mesh.etcdconf import EtcdSettings, render_env
 from keel.mesh.etcdstate import RecordState
 from keel.ports import UnitRuns
-from keel.record_types import replace
 from keel.spec import unit_syntax
 from keel.spec.etcd_overrides import (
     HARM,
@@ -17,6 +16,7 @@ from keel.spec.etcd_overrides import (
     limits_slow_requests,
     without_effect,
 )
+from keel.values.record_types import replace
 from tests.etcdstate import make
 
 ENV = render_env(

@@ -2,7 +2,7 @@
 
 import pytest
 
-from keel.errors import SpecError
+from keel.results.errors import SpecError
 from keel.spec.parse import as_document, parse_spec, render_spec, spec_of
 
 

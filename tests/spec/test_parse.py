@@ -2,8 +2,7 @@ from pathlib import Path
 
 import pytest
 
-from keel import record_types
-from keel.errors import SpecError
+from keel.results.errors import SpecError
 from keel.spec.edit import set_etcd_overlay
 from keel.spec.model import (
     Backup,
@@ -19,7 +18,8 @@ from keel.spec.model import (
 )
 from keel.spec.parse import as_document, parse_spec, render_spec
 from keel.spec.yaml_text import MAX_SPEC_BYTES
-from keel.types import Capability, Endpoint, Mode
+from keel.values import record_types
+from keel.values.types import Capability, Endpoint, Mode
 
 FULL = b"""\
 installation: {mode: cloud_advanced}

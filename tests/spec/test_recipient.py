@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 
-from keel.errors import SpecError
+from keel.results.errors import SpecError
 from keel.spec.parse import as_document, parse_spec, render_spec
 from keel.spec.recipient import Format, format_for
 

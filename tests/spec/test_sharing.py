@@ -2,7 +2,7 @@
 
 import pytest
 
-from keel import codec
+from keel.formats import codec
 from keel.spec import sharing
 from keel.spec.model import Spec
 from keel.spec.parse import READERS, spec_of

@@ -9,8 +9,8 @@ from functools import reduce
 import pytest
 from hypothesis import given, settings, strategies as st
 
-from keel import codec
-from keel.errors import SpecError
+from keel.formats import codec
+from keel.results.errors import SpecError
 from keel.spec import yaml_text
 from keel.spec.edit import set_etcd_overlay
 from keel.spec.model import CommandTarget, DirectoryCopy, MailChannel, Overlay

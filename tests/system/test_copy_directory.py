@@ -8,12 +8,12 @@ from pathlib import Path
 import pytest
 
 import keel
-from keel import codec
+from keel.formats import codec
 from keel.mesh.etcd.backup.copy_names import DirectoryRequest, DirectoryResult, Series
-from keel.record_types import replace
 from keel.system import copy_directory
 from keel.system.processes import Programs
 from keel.system.snapshots import SnapshotDisk
+from keel.values.record_types import replace
 from tests.fakes.machine import FakeProc
 
 SERIES = Series(node="a", mesh="11111111", cluster="22222222")

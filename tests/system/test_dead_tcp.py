@@ -4,7 +4,7 @@ from ipaddress import IPv6Network
 
 import pytest
 
-from keel.errors import DiskTrouble
+from keel.results.errors import DiskTrouble
 from keel.system.dead_tcp import Connection, close_dead_connections, find_dead
 from tests.cases import cases
 from tests.fakes.machine import FakeProc

@@ -5,12 +5,12 @@ from ipaddress import IPv6Address
 
 import pytest
 
-from keel.errors import Refused
+from keel.places.unit_names import ETCD_UNIT
 from keel.ports import UnitRuns
 from keel.ports.local_etcd import DataState, StrayMember
+from keel.results.errors import Refused
 from keel.system.etcd import EtcdUnit
-from keel.types import LOCALHOST, Secret
-from keel.unit_names import ETCD_UNIT
+from keel.values.types import LOCALHOST, Secret
 from tests.fakes.effects import crash_points
 from tests.fakes.net import FakeNet
 from tests.raises import raises

@@ -3,7 +3,7 @@
 from functools import partial
 
 from keel.system.etcd import EtcdUnit
-from keel.types import Secret
+from keel.values.types import Secret
 from tests.fakes.effects import crash_points
 from tests.fakes.net import FakeNet
 

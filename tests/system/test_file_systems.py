@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from keel.errors import DiskTrouble
+from keel.results.errors import DiskTrouble
 from keel.system import file_systems
 from tests.cases import cases
 

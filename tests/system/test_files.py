@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from keel.errors import DiskTrouble, Refused, StateCorrupt
+from keel.results.errors import DiskTrouble, Refused, StateCorrupt
 from keel.system.files import DurableFiles
 from tests.cases import cases
 from tests.fakes.disk import DiskModel, RecordingDisk, Unsynced, power_cuts

@@ -10,10 +10,10 @@ import pytest
 
 import keel
 from keel.cli import manual
-from keel.errors import ProcFailed
 from keel.mesh import etcdconf
-from keel.paths import Paths
+from keel.places.paths import Paths
 from keel.ports import Completed
+from keel.results.errors import ProcFailed
 from keel.spec.etcd_overrides import GUARD, LOCAL_GUARD
 from keel.system.files import DurableFiles
 from keel.system.installation import NOTICE, LocalInstallation, local_unit, program

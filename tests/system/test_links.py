@@ -10,7 +10,7 @@ from pyroute2.netlink.rtnl.ifinfmsg import ifinfmsg
 from pyroute2.netlink.rtnl.rtmsg import rtmsg
 
 from keel.entrypoints.composition_root import compose
-from keel.errors import DeadlinePassed
+from keel.results.errors import DeadlinePassed
 from keel.system.links import DUMP_TRIES, NetlinkLinks, destination, ports_by_interface, whole_dump
 
 

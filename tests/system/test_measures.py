@@ -11,7 +11,7 @@ from keel.mesh.channel.rpc import TIMEOUT_SECONDS
 from keel.ports import Completed
 from keel.system.clock import SystemClock
 from keel.system.machine import TRY_SECONDS, LinuxMachine
-from keel.types import LOCALHOST
+from keel.values.types import LOCALHOST
 from tests.cases import cases
 from tests.fakes.clock import VirtualClock
 from tests.fakes.machine import FakeProc

@@ -15,9 +15,9 @@ from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
-from keel.errors import AlertFailed, ProcFailed
 from keel.ports import Completed
 from keel.ports.alerts import News
+from keel.results.errors import AlertFailed, ProcFailed
 from keel.system.notifiers import MAIL_SERVER, SENDMAIL, Notifiers
 from keel.system.processes import Programs
 from tests.fakes.machine import FakeProc

@@ -7,8 +7,8 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from keel.errors import Refused
 from keel.ports.page_server import Page
+from keel.results.errors import Refused
 from keel.system.clock import SystemClock
 from keel.system.page_server import CONNECTION_SECONDS, MAX_CONNECTIONS, MAX_REQUEST_BYTES, serve
 

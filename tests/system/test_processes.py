@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from keel.errors import DeadlinePassed, Internal, ProcFailed
+from keel.results.errors import DeadlinePassed, Internal, ProcFailed
 from keel.system.processes import MAX_OUTPUT_BYTES, NOT_EXECUTABLE, NOT_FOUND, Programs
 from tests.cases import cases
 

@@ -1,6 +1,6 @@
 """The line of a program's output that an error quotes, and the command that its hint names."""
 
-from keel.errors import ProcFailed
+from keel.results.errors import ProcFailed
 from tests.cases import cases
 
 NFT = "Error: Could not process rule: Operation not permitted"

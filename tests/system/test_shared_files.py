@@ -4,7 +4,7 @@ import errno
 
 import pytest
 
-from keel.errors import DiskTrouble, StateCorrupt
+from keel.results.errors import DiskTrouble, StateCorrupt
 from keel.system.disk import Disk
 from keel.system.files import DurableFiles
 

@@ -4,7 +4,7 @@ import hashlib
 
 import pytest
 
-from keel.errors import DiskTrouble
+from keel.results.errors import DiskTrouble
 from keel.system.snapshots import PIECE, SnapshotDisk
 from tests.cases import cases
 

@@ -8,12 +8,20 @@ from ipaddress import IPv4Address, IPv4Interface, IPv4Network, IPv6Address, IPv6
 
 import pytest
 
-from keel.errors import BadValue, DeadlinePassed, DiskTrouble, Exit, PortTaken, ProcFailed, Refused
 from keel.mesh.membership.key_pairs import wg_pair
 from keel.ports import Completed, WgBackend, WgPeer
 from keel.ports.wireguard import Bbr
+from keel.results.errors import (
+    BadValue,
+    DeadlinePassed,
+    DiskTrouble,
+    Exit,
+    PortTaken,
+    ProcFailed,
+    Refused,
+)
 from keel.system.wireguard import WireGuardTools
-from keel.types import Endpoint, Secret, WgKey
+from keel.values.types import Endpoint, Secret, WgKey
 from tests.cases import cases
 from tests.fakes.clock import VirtualClock
 from tests.fakes.effects import Effects

@@ -4,11 +4,11 @@ import io
 import re
 import sys
 
-from keel import wrapping
 from keel.entrypoints import command
-from keel.record_types import replace
 from keel.system.console import StderrConsole
-from keel.types import LOCALHOST
+from keel.text import wrapping
+from keel.values.record_types import replace
+from keel.values.types import LOCALHOST
 from tests.flow.replace import replace_kit
 from tests.flow.world import World
 

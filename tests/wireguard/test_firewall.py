@@ -4,8 +4,8 @@ from ipaddress import IPv6Address, IPv6Network
 
 import pytest
 
-from keel.errors import Internal
 from keel.mesh.wireguard.firewall import relay_rules, relayed_rules, rules_without_relay, ruleset
+from keel.results.errors import Internal
 
 PREFIX = IPv6Network("fd01:2345:6789::/64")
 

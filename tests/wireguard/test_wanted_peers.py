@@ -5,9 +5,9 @@ from keel.mesh.membership.key_pairs import wg_pair
 from keel.mesh.membership.trust_store import TrustStore
 from keel.mesh.node.store import Identity, Node
 from keel.mesh.wireguard import tunnel
-from keel.record_types import replace
 from keel.spec.model import Spec
-from keel.types import Secret
+from keel.values.record_types import replace
+from keel.values.types import Secret
 from tests import channelkit
 from tests.cases import cases
 from tests.factories_mesh import Mesh, hashed, pair, wg

@@ -7,10 +7,10 @@ from ipaddress import IPv6Interface
 import pytest
 from hypothesis import given, strategies as st
 
-from keel.errors import BadValue
 from keel.mesh.wireguard.wgconf import LinkFacts, parse_dump, parse_link, plan_peers
 from keel.ports import WgPeer
-from keel.types import Endpoint, Secret
+from keel.results.errors import BadValue
+from keel.values.types import Endpoint, Secret
 from tests.cases import cases
 from tests.wireguard.wgconf_kit import PUBLIC, make_address, make_device, make_key, make_state
 

@@ -4,7 +4,7 @@ import base64
 from ipaddress import IPv6Address
 
 from keel.ports import WgBackend, WgDevice, WgPeerState
-from keel.types import Endpoint, WgKey
+from keel.values.types import Endpoint, WgKey
 
 PUBLIC = Endpoint.parse("203.0.113.1:51820")
 

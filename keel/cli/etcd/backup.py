@@ -3,17 +3,18 @@
 from contextlib import suppress
 from pathlib import Path
 
-from keel import codec, rule_names
 from keel.cli import next_steps, render
 from keel.cli.command_types import Report, absolute, argument, changes, flag, reads, report
-from keel.errors import Exit, LockHeld, taking_back
+from keel.formats import codec
 from keel.mesh.etcd.backup import copies, daily, encryption, snapshots
 from keel.mesh.etcd.cluster import non_member
 from keel.mesh.etcd.ids import id_text
 from keel.mesh.node import sandbox, spec_file, store, tend_steps
 from keel.mesh.reconcile import tend
 from keel.ports import Host
-from keel.record_types import replace
+from keel.results import rule_names
+from keel.results.errors import Exit, LockHeld, taking_back
+from keel.values.record_types import replace
 
 _WITHOUT_LEADER = "etcd has no leader, so the snapshot may lack the cluster's newest writes"
 _COPIED_BEFORE = "Nothing to do: the newest snapshot was already copied to every destination."

@@ -6,11 +6,10 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from keel import codec
 from keel.cli import prompt, render
 from keel.cli.command_types import Report, absolute, argument, changes, flag, report
 from keel.cli.help_text import special
-from keel.errors import UsageError
+from keel.formats import codec
 from keel.mesh.etcd.credentials import (
     commands as credential_commands,
     gate as credential_gate,
@@ -24,10 +23,11 @@ from keel.mesh.etcdstate import lost_records
 from keel.mesh.etcdstate.state import State
 from keel.mesh.node import store
 from keel.mesh.reconcile import etcd_client
-from keel.outcome import Waiting
+from keel.places.unit_names import ETCD_UNIT
 from keel.ports import Host
-from keel.types import parse_name
-from keel.unit_names import ETCD_UNIT
+from keel.results.errors import UsageError
+from keel.results.outcome import Waiting
+from keel.values.types import parse_name
 
 ACTS = ("owner", "run", "out", "bundle", "revoke", "acknowledge")
 

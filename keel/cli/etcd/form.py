@@ -4,16 +4,16 @@ from collections.abc import Sequence
 
 from keel.cli import render
 from keel.cli.command_types import Report, argument, changes, report
-from keel.errors import Refused, UsageError
 from keel.mesh.etcd.cluster import add_learners
 from keel.mesh.etcd.form import form as form_flow, preflight
 from keel.mesh.etcdmsg import savereceived
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.node import store
-from keel.outcome import Done, Plan
 from keel.ports import Host
-from keel.record_types import fields_of, replace
+from keel.results.errors import Refused, UsageError
+from keel.results.outcome import Done, Plan
+from keel.values.record_types import fields_of, replace
 
 READY = "No check has failed. To continue, run the command without --dry-run."
 NOT_READY = "The command would work, but etcd may be unreliable. Fix the failed checks first."

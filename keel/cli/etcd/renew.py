@@ -2,14 +2,14 @@
 
 from contextlib import suppress
 
-from keel import codec
 from keel.cli.command_types import Report, changes, report
-from keel.errors import Exit, LockHeld
+from keel.formats import codec
 from keel.mesh.etcd.ca import renew as renewal
 from keel.mesh.etcdpki import certs
 from keel.mesh.reconcile import tend
-from keel.outcome import Waiting
 from keel.ports import Host
+from keel.results.errors import Exit, LockHeld
+from keel.results.outcome import Waiting
 
 SCHEMA = "keel.renew/1"
 

@@ -2,16 +2,16 @@
 
 from collections.abc import Sequence
 
-from keel import codec
 from keel.cli import render
 from keel.cli.command_types import Report, argument, changes, flag, report
-from keel.errors import UsageError
+from keel.formats import codec
 from keel.mesh.etcd.cluster import reset as reset_flow
 from keel.mesh.etcd.signer import catch_up
 from keel.mesh.membership import commands, succession
 from keel.mesh.node import store
 from keel.ports import Host
-from keel.record_types import replace
+from keel.results.errors import UsageError
+from keel.values.record_types import replace
 
 
 @changes(

@@ -6,11 +6,9 @@ from itertools import islice
 from pathlib import Path
 from typing import Any
 
-from keel import rule_names
 from keel.cli import next_steps, prompt, render
 from keel.cli.command_types import Report, absolute, argument, changes, flag, reads, report
 from keel.cli.values import UNSET_VARIABLE
-from keel.errors import Refused
 from keel.mesh.etcd.backup import compare as compare_flow, restore as restore_flow
 from keel.mesh.etcd.backup.restore import LEASED, OLD_STATE, Request, Survey, count_of
 from keel.mesh.etcd.backup.restore_protection import DECLARATIONS, MAX_PREFIX_BYTES
@@ -20,6 +18,8 @@ from keel.mesh.node import store
 from keel.ports import Host
 from keel.ports.etcd import KeyValue
 from keel.ports.files import common_length
+from keel.results import rule_names
+from keel.results.errors import Refused
 
 MAX_KEYS_SHOWN = 100
 EXCERPT_BYTES = 40

@@ -4,10 +4,9 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
-from keel import codec
 from keel.cli import render
 from keel.cli.command_types import Report, argument, changes, flag, report
-from keel.errors import LockHeld, Refused, UsageError
+from keel.formats import codec
 from keel.mesh.etcd.credentials import refused_clients, restarts
 from keel.mesh.etcd.rotation import (
     fixed_progress,
@@ -23,10 +22,11 @@ from keel.mesh.membership.records import Direction
 from keel.mesh.node import store
 from keel.mesh.reconcile import tend
 from keel.mesh.recovery import rollout
-from keel.outcome import Plan, Planned
 from keel.ports import Host
-from keel.record_types import fields_of, replace
-from keel.types import LOCALHOST
+from keel.results.errors import LockHeld, Refused, UsageError
+from keel.results.outcome import Plan, Planned
+from keel.values.record_types import fields_of, replace
+from keel.values.types import LOCALHOST
 
 START = "start"
 DROP_OLD = "drop-old"

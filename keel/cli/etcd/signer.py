@@ -5,11 +5,10 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-from keel import codec
 from keel.cli import prompt, values
 from keel.cli.command_types import Report, absolute, argument, changes, report
 from keel.cli.help_text import special
-from keel.errors import UsageError
+from keel.formats import codec
 from keel.mesh.etcd.signer import export as signer_export, move as signer_move
 from keel.mesh.etcdstate.signer import signer_member
 from keel.mesh.etcdstate.state import State
@@ -20,8 +19,9 @@ from keel.mesh.node import store
 from keel.mesh.recovery import signer_copy
 from keel.mesh.replace import own_key
 from keel.ports import Host
-from keel.record_types import fields_of
-from keel.remedy import Case, run, when
+from keel.results.errors import UsageError
+from keel.results.remedy import Case, run, when
+from keel.values.record_types import fields_of
 
 ACTS = ("export", "move", "replace")
 

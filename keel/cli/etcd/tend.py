@@ -3,13 +3,13 @@
 from collections.abc import Iterable, Iterator, Sequence
 
 from keel.cli.command_types import NOTHING_TO_DO, Report, reads, report
-from keel.errors import Exit
 from keel.mesh.node.tend_steps import title_of
 from keel.mesh.reconcile import tend as tend_flow
 from keel.mesh.reconcile.repair import retry
-from keel.outcome import Result, StepResult
 from keel.ports import Host
-from keel.record_types import replace
+from keel.results.errors import Exit
+from keel.results.outcome import Result, StepResult
+from keel.values.record_types import replace
 
 WAIT_SECONDS = 180.0
 """Long enough for a pass that restarts etcd."""

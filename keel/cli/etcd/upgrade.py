@@ -4,16 +4,16 @@ import os
 from collections.abc import Sequence
 from pathlib import Path
 
-from keel import rule_names
 from keel.cli import render
 from keel.cli.command_types import RESUME, Report, argument, changes, report
-from keel.errors import Exit, Refused
 from keel.mesh.etcd.cluster import etcd_install, non_member, upgrade as upgrade_flow
 from keel.mesh.etcd.local.series import version_text
 from keel.mesh.node import store
-from keel.outcome import Plan, Waiting
 from keel.ports import Host
-from keel.types import parse_version
+from keel.results import rule_names
+from keel.results.errors import Exit, Refused
+from keel.results.outcome import Plan, Waiting
+from keel.values.types import parse_version
 
 NO_UPDATE = (
     "hint: apt offers no newer etcd, or a pin holds it back. Run `apt-get update` to refresh the"

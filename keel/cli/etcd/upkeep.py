@@ -4,9 +4,7 @@ import contextlib
 import shlex
 import sys
 
-from keel import rule_names
 from keel.cli.command_types import Report, argument, changes, flag, reads, report
-from keel.errors import Exit, LockHeld, Refused
 from keel.mesh.etcd.cluster import (
     defragmentation,
     leadership,
@@ -23,10 +21,12 @@ from keel.mesh.monitoring.observing import heartbeat
 from keel.mesh.node import spec_file, store
 from keel.mesh.node.store import Node
 from keel.mesh.reconcile import etcd_client, tend
-from keel.outcome import Plan, Waiting
 from keel.ports import Host
-from keel.record_types import replace
-from keel.remedy import join_names
+from keel.results import rule_names
+from keel.results.errors import Exit, LockHeld, Refused
+from keel.results.outcome import Plan, Waiting
+from keel.results.remedy import join_names
+from keel.values.record_types import replace
 
 COPIED = "etcd has copied the data. A learner becomes a voter automatically."
 _NO_CHANNEL = (

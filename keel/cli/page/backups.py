@@ -4,12 +4,12 @@ from collections.abc import Mapping
 
 from msgspec import Struct
 
-from keel.errors import KeelError
 from keel.mesh.etcd.backup import copies, snapshots
 from keel.mesh.etcd.backup.copies import Copied
 from keel.mesh.etcd.backup.retention import Snapshot
 from keel.mesh.node import spec_file
 from keel.ports import Host
+from keel.results.errors import KeelError
 
 
 class Backups(Struct, frozen=True, kw_only=True):

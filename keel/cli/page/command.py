@@ -7,9 +7,9 @@ from contextlib import suppress
 from keel.cli.command_types import Report, argument, reads, report
 from keel.cli.page import backups
 from keel.cli.status import collect_status
-from keel.errors import KeelError, UsageError
 from keel.ports import Host
 from keel.ports.page_server import Page
+from keel.results.errors import KeelError, UsageError
 
 DEFAULT_PORT = 4781
 MAX_PORT = 65535

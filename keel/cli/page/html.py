@@ -20,12 +20,12 @@ import jinja2
 import keel
 from keel.cli import render, status_details
 from keel.cli.page import backups, drawing, timeline
-from keel.errors import KeelError, Refused, StateCorrupt
 from keel.mesh.monitoring.deciding import stories, verdict
 from keel.mesh.monitoring.deciding.site_status import SiteRow
 from keel.mesh.monitoring.deciding.status_document import Status
 from keel.ports import Host
 from keel.ports.page_server import Page
+from keel.results.errors import KeelError, Refused, StateCorrupt
 
 SIGNATURE = b"<!doctype html>\n<!-- keel status page -->\n"
 """The beginning of every page. `write` replaces no other file."""

@@ -5,7 +5,6 @@ from datetime import datetime
 
 from msgspec import Struct
 
-from keel.errors import KeelError, PeerError
 from keel.mesh.channel import exchange, rpc
 from keel.mesh.channel.exchange import HELLO, Hello, HelloAnswer, RosterAnswer
 from keel.mesh.channel.messages import Answered
@@ -14,6 +13,7 @@ from keel.mesh.membership.members import Member, short_list
 from keel.mesh.node import self_record
 from keel.mesh.node.store import Node
 from keel.ports import Host, Meanwhile
+from keel.results.errors import KeelError, PeerError
 
 PUSH_SECONDS = 15.0  # A slower member gets the records from the next sync.
 

@@ -11,7 +11,7 @@ from msgspec import Struct
 
 from keel.mesh.membership.records import check_length
 from keel.mesh.membership.roster import Roster, digest, missing, offered
-from keel.types import RecordHash
+from keel.values.types import RecordHash
 
 HELLO = "hello"
 ROSTER = "roster"

@@ -13,8 +13,8 @@ from contextlib import contextmanager
 
 from msgspec import Struct
 
-from keel import rule_names
-from keel.errors import Refused
+from keel.results import rule_names
+from keel.results.errors import Refused
 
 
 class Rate(Struct, frozen=True, kw_only=True):

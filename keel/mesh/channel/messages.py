@@ -18,14 +18,14 @@ from typing import Generic, TypeVar
 
 from msgspec import Struct
 
-from keel import codec
-from keel.errors import BadSignature, BadValue, PeerError, Refused
+from keel.formats import codec
 from keel.mesh.channel.exchange import ROSTER
 from keel.mesh.channel.refusals import Refusal, parse_plain
 from keel.mesh.membership import dsse
 from keel.mesh.membership.key_pairs import SigningPair
 from keel.mesh.node.clock_skew import RESTART_NTP
-from keel.types import MeshId, Nonce, SigningKey
+from keel.results.errors import BadSignature, BadValue, PeerError, Refused
+from keel.values.types import MeshId, Nonce, SigningKey
 
 T = TypeVar("T")
 

@@ -8,8 +8,8 @@ from collections.abc import Mapping
 
 from msgspec import Struct, field
 
-from keel import codec
-from keel.errors import BadValue, KeelError, Refused
+from keel.formats import codec
+from keel.results.errors import BadValue, KeelError, Refused
 
 _RULE = re.compile(r"[a-z0-9]+(-[a-z0-9]+)*")
 _MAX_TEXT = 600

@@ -3,14 +3,14 @@
 from collections.abc import Iterable, Mapping
 from typing import TypeVar
 
-from keel import codec
-from keel.errors import KeelError, PeerError
+from keel.formats import codec
 from keel.mesh.channel import messages
 from keel.mesh.channel.exchange import ETCD_PATH, HELLO, HELLO_PATH, ROSTER, ROSTER_PATH
 from keel.mesh.channel.messages import Answered, Message
 from keel.mesh.membership.members import Member
 from keel.mesh.node.store import Node
 from keel.ports import Host, Meanwhile
+from keel.results.errors import KeelError, PeerError
 
 T = TypeVar("T")
 

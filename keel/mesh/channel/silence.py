@@ -11,10 +11,10 @@ Invariants:
 from collections.abc import Mapping
 from ipaddress import IPv6Address
 
-from keel.errors import PeerError
 from keel.mesh.channel.exchange import HELLO_PATH
 from keel.ports import Channel, Clock, Deadline, Host, Meanwhile
-from keel.record_types import replace
+from keel.results.errors import PeerError
+from keel.values.record_types import replace
 
 PROOF_SECONDS = 8.0  # WireGuard attempts two handshakes in this time.
 MEMORY_SECONDS = 30.0

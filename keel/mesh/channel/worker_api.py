@@ -11,10 +11,11 @@ from enum import StrEnum
 
 from msgspec import Struct
 
-from keel import codec, rule_names
-from keel.errors import BadValue, Refused
+from keel.formats import codec
 from keel.mesh.channel.refusals import Refusal
 from keel.ports.local_etcd import ForeignEtcd
+from keel.results import rule_names
+from keel.results.errors import BadValue, Refused
 
 MAX_REQUEST_BYTES = 16
 MAX_ANSWER_BYTES = 1 << 15

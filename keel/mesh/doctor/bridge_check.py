@@ -23,7 +23,7 @@ from keel.mesh.monitoring.problems.catalog import finding
 from keel.mesh.monitoring.problems.codes import Code
 from keel.mesh.monitoring.problems.problem import Problem, Topic
 from keel.mesh.wireguard.bridge_survey import BLOCKING_CHAIN, Bridges
-from keel.record_types import replace
+from keel.values.record_types import replace
 
 GUESTS = "guest"  # the beginning of the name of an interface for guests
 HOOKS = ("prerouting", "input", "forward", "postrouting")

@@ -14,9 +14,9 @@ from keel.mesh.monitoring.deciding.mesh_report import MeshReport
 from keel.mesh.monitoring.problems.catalog import finding, warn
 from keel.mesh.monitoring.problems.codes import Code
 from keel.mesh.monitoring.problems.problem import Problem, Topic
+from keel.places.unit_names import ETCD_UNIT
 from keel.ports import Host
 from keel.spec.model import DEFAULT_ELECTION_MS, Spec
-from keel.unit_names import ETCD_UNIT
 
 ROUND_TRIPS = 10  # etcd's documentation asks for this many in an election timeout.
 CHANGE_SECONDS = 15 * 60

@@ -15,8 +15,7 @@ from itertools import islice
 
 from msgspec import Struct
 
-from keel import codec
-from keel.errors import KeelError, PortTaken
+from keel.formats import codec
 from keel.mesh.channel.worker_api import DiskCheck
 from keel.mesh.doctor import (
     bridge_check,
@@ -69,12 +68,13 @@ from keel.mesh.reach.endpoints import direct_endpoints
 from keel.mesh.reach.messages import PathKind
 from keel.mesh.reach.relay_addresses import is_relayed
 from keel.mesh.reconcile import spec_plan
+from keel.places.unit_names import ETCD_UNIT
 from keel.ports import CHANNEL_PORT, Host, WgDevice
 from keel.ports.local_etcd import ForeignEtcd
-from keel.record_types import replace
+from keel.results.errors import KeelError, PortTaken
 from keel.spec.model import Spec, Switch
-from keel.types import LOCALHOST, RELAY_NETWORK, Endpoint
-from keel.unit_names import ETCD_UNIT
+from keel.values.record_types import replace
+from keel.values.types import LOCALHOST, RELAY_NETWORK, Endpoint
 
 TUNNEL_KINDS = ("wireguard", "tun")
 MAX_SETTINGS_BYTES = 1 << 16

@@ -4,11 +4,11 @@ from collections.abc import Iterable
 
 from msgspec import Struct
 
-from keel.errors import KeelError, Refused
 from keel.mesh.monitoring.problems.catalog import entry_of
 from keel.mesh.monitoring.problems.codes import Code
 from keel.mesh.monitoring.problems.problem import Origin, Problem, Severity, Topic
-from keel.record_types import replace
+from keel.results.errors import KeelError, Refused
+from keel.values.record_types import replace
 
 SEE_BELOW = "see below"
 FROM_STATUS = "`keel mesh status` shows this"

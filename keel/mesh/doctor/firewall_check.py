@@ -37,7 +37,7 @@ from keel.mesh.monitoring.problems.codes import Code
 from keel.mesh.monitoring.problems.problem import Problem, Topic
 from keel.ports.etcd import CLIENT_PORT
 from keel.ports.packets import Count, Flow
-from keel.record_types import replace
+from keel.values.record_types import replace
 
 WAYS = {"input": "in", "output": "out"}
 TAILSCALE = IPv4Network("100.64.0.0/10")

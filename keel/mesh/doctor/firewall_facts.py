@@ -10,7 +10,7 @@ from keel.mesh.doctor.nft_rules import Drop, Table
 from keel.ports import CHANNEL_PORT
 from keel.ports.etcd import CLIENT_PORT
 from keel.ports.packets import Count, Flow
-from keel.record_types import replace
+from keel.values.record_types import replace
 
 LEGACY_PRIORITIES = (-300, -150, 0, 50)  # the tables raw, mangle, filter and security
 DIRECTIONS = {"input": "incoming", "output": "outgoing"}

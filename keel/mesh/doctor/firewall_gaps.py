@@ -28,7 +28,7 @@ from keel.mesh.membership.members import join_names
 from keel.ports import CHANNEL_PORT
 from keel.ports.etcd import CLIENT_PORT
 from keel.ports.packets import Flow
-from keel.record_types import replace
+from keel.values.record_types import replace
 
 
 def gaps(firewall: Firewall, needs: Needs) -> Iterator[str]:

@@ -6,14 +6,14 @@ from contextlib import suppress
 from fnmatch import fnmatchcase
 from os.path import join, normpath
 
-from keel.errors import KeelError
 from keel.mesh.doctor import nft_rules
 from keel.mesh.doctor.firewall_facts import TrackedConnections
 from keel.mesh.doctor.nft_rules import Table
 from keel.mesh.monitoring.observing.local_status import MAX_FIREWALL_BYTES
 from keel.ports import Host
 from keel.ports.links import Link
-from keel.record_types import replace
+from keel.results.errors import KeelError
+from keel.values.record_types import replace
 
 OWN_TABLES = ("keel", "keel-counters")
 MAX_NUMBER_BYTES = 32

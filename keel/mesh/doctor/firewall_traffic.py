@@ -16,7 +16,7 @@ from keel.mesh.reach.endpoints import direct_endpoints
 from keel.ports import CHANNEL_PORT, Host
 from keel.ports.etcd import CLIENT_PORT
 from keel.ports.packets import Count, Flow
-from keel.types import Endpoint
+from keel.values.types import Endpoint
 
 REPLY_SECONDS = 1.0
 HANDSHAKE_SECONDS = 6.0

@@ -17,7 +17,7 @@ from keel.mesh.monitoring.problems.problem import Problem, Topic
 from keel.ports.local_etcd import ForeignEtcd
 from keel.ports.wireguard import Bbr
 from keel.spec.model import Switch, TcpBound
-from keel.types import NAME_DOMAIN
+from keel.values.types import NAME_DOMAIN
 
 STATE_BYTES = 16 << 20  # keel's own state is small, even with a large roster.
 BASE_MEMORY_MB = 128  # for keel and an empty etcd

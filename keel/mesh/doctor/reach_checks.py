@@ -17,8 +17,8 @@ from keel.mesh.monitoring.problems.catalog import finding
 from keel.mesh.monitoring.problems.codes import SILENT_MEMBER, Code
 from keel.mesh.monitoring.problems.problem import Problem, Topic
 from keel.mesh.reach import relay_addresses
-from keel.record_types import replace
-from keel.types import Endpoint
+from keel.values.record_types import replace
+from keel.values.types import Endpoint
 
 FORWARD_PORT = (
     "a new path can take two minutes to become direct. If the finding remains, forward a UDP port"

@@ -3,7 +3,7 @@
 from collections.abc import Mapping, Sequence
 from datetime import datetime, timedelta
 
-from keel import codec
+from keel.formats import codec
 from keel.mesh.doctor.findings import SEE_BELOW, Check
 from keel.mesh.etcd.backup import copies
 from keel.mesh.etcd.backup.copies import Copied
@@ -13,7 +13,7 @@ from keel.mesh.monitoring.deciding.mesh_report import RecoverySummary
 from keel.mesh.monitoring.problems.catalog import finding
 from keel.mesh.monitoring.problems.codes import Code
 from keel.mesh.monitoring.problems.problem import Problem, Topic
-from keel.types import EtcdClusterId
+from keel.values.types import EtcdClusterId
 
 OLD_COPY = timedelta(days=2)  # A member takes a snapshot every day.
 

@@ -6,8 +6,8 @@ public constants of etcd (api/v3rpc/rpctypes/error.go).
 
 from enum import IntEnum, StrEnum
 
-from keel.errors import EtcdError
 from keel.ports.etcd import Alarm, EtcdStatus
+from keel.results.errors import EtcdError
 
 
 class GrpcCode(IntEnum):

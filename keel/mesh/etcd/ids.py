@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from ipaddress import IPv6Address
 
 from keel.ports.etcd import CLIENT_PORT as CLIENT_PORT, PEER_PORT as PEER_PORT
-from keel.types import EtcdClusterId, EtcdMemberId, FormationId, MeshId
+from keel.values.types import EtcdClusterId, EtcdMemberId, FormationId, MeshId
 
 METRICS_PORT = 2381
 

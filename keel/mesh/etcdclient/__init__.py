@@ -4,8 +4,8 @@
 sends.
 """
 
-from keel.errors import EtcdError
 from keel.mesh.etcdclient.gateway import ClientFiles, GatewayClient, Ports, those_with_leader
 from keel.ports.etcd import KeyValue
+from keel.results.errors import EtcdError
 
 __all__ = ["ClientFiles", "EtcdError", "GatewayClient", "KeyValue", "Ports", "those_with_leader"]

@@ -12,7 +12,6 @@ from typing import Annotated, TypeVar
 import msgspec
 from msgspec import Meta, Struct, field
 
-from keel.errors import EtcdError
 from keel.mesh.etcd.errors import NAMELESS, GrpcCode
 from keel.ports.etcd import (
     Alarm,
@@ -25,7 +24,8 @@ from keel.ports.etcd import (
     StoredKey,
     Transfers,
 )
-from keel.record_types import fields_of
+from keel.results.errors import EtcdError
+from keel.values.record_types import fields_of
 
 MAX_ERROR_WORDS = 300
 

@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from keel.errors import BadValue
+from keel.results.errors import BadValue
 
 T = TypeVar("T")
 

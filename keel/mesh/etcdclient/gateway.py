@@ -24,7 +24,6 @@ from typing import TypeVar
 
 from msgspec import Struct
 
-from keel.errors import EtcdError, Internal
 from keel.mesh.etcd.errors import Cause, GrpcCode, cause_of
 from keel.mesh.etcd.ids import CLIENT_PORT, METRICS_PORT, PEER_PORT
 from keel.mesh.etcdclient.answers import (
@@ -40,7 +39,6 @@ from keel.mesh.etcdclient.answers import (
 )
 from keel.mesh.etcdclient.arguments import number, read
 from keel.mesh.etcdclient.transport import MAX_ANSWER_BYTES, TOO_LARGE, Connections, Json, Transport
-from keel.parallel import in_parallel
 from keel.ports import Clock, Deadline
 from keel.ports.etcd import (
     Alarm,
@@ -55,7 +53,9 @@ from keel.ports.etcd import (
     LogSyncs,
     Transfers,
 )
-from keel.record_types import fields_of, replace
+from keel.ports.parallel import in_parallel
+from keel.results.errors import EtcdError, Internal
+from keel.values.record_types import fields_of, replace
 
 T = TypeVar("T")
 # A single key has higher limits, because an operator may have raised etcd's request limit.

@@ -7,9 +7,9 @@ from ipaddress import IPv6Address
 from pathlib import Path
 from typing import Any
 
-from keel.errors import EtcdError
 from keel.mesh.etcd.errors import GrpcCode
 from keel.mesh.etcdclient.handshake import CERTIFICATE_REQUEST, authorities
+from keel.results.errors import EtcdError
 from keel.system.http_answer import connect
 
 seconds_left: ContextVar[Callable[[], float]] = ContextVar("seconds_left")

@@ -25,12 +25,12 @@ import msgspec
 from urllib3 import HTTPConnectionPool, HTTPSConnectionPool, Timeout
 from urllib3.exceptions import HTTPError
 
-from keel.errors import EtcdError
 from keel.mesh.etcd.errors import GrpcCode
 from keel.mesh.etcdclient import tls
 from keel.mesh.etcdclient.answers import MAX_ERROR_WORDS, parse_error
-from keel.parallel import MAX_THREADS
 from keel.ports import Clock, Deadline
+from keel.ports.parallel import MAX_THREADS
+from keel.results.errors import EtcdError
 from keel.system import sockets
 from keel.system.etcd import OWNER
 

@@ -29,7 +29,7 @@ from keel.mesh.etcdstate import RecordState
 from keel.ports.etcd import address_of_url
 from keel.spec.etcd_overrides import GATES, OWN_GATES_VALUE, SLOW_REQUEST
 from keel.spec.model import DEFAULT_ELECTION_MS, MIN_ELECTION_MS, Etcd, Switch
-from keel.types import LOCALHOST, parse_version
+from keel.values.types import LOCALHOST, parse_version
 
 QUOTA_DEFAULT_BYTES = 256 * 1024 * 1024
 """The quota is small, because a new member copies the whole database, often over a bad link."""

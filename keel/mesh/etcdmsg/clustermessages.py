@@ -15,8 +15,8 @@ from keel.mesh.etcdpki.certs import Serial
 from keel.mesh.etcdstate import Stage
 from keel.mesh.etcdstate.learnerlog import EtcdHealth
 from keel.mesh.membership.records import in_range
-from keel.outcome import Step
-from keel.types import Capability, EtcdClusterId, Fingerprint, FormationId
+from keel.results.outcome import Step
+from keel.values.types import Capability, EtcdClusterId, Fingerprint, FormationId
 
 PROBE = "probe"
 PROBE_SECONDS = 8.0  # two round trips and a lost packet

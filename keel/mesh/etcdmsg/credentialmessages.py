@@ -8,7 +8,7 @@ from datetime import datetime
 from msgspec import Struct
 
 from keel.mesh.etcdpki.certs import Serial, parse_certificate
-from keel.types import NodeName, SigningKey
+from keel.values.types import NodeName, SigningKey
 
 SIGN = "sign-credential"
 REVOKE = "revoke-credential"

@@ -6,7 +6,7 @@ from ipaddress import IPv6Address
 from msgspec import Struct
 
 from keel.ports.local_etcd import ForeignEtcd
-from keel.types import Capability, Fingerprint, Mode
+from keel.values.types import Capability, Fingerprint, Mode
 
 REPORT = "report"
 RESERVE = "reserve"

@@ -17,7 +17,6 @@ from collections.abc import Iterable
 
 from cryptography import x509
 
-from keel.errors import BadValue
 from keel.mesh import etcdmsg, etcdpki, etcdstate
 from keel.mesh.etcdmsg.verifygrants import CheckedGrant, CheckedRecord, check_grant, check_record
 from keel.mesh.etcdpki import bundle, certs
@@ -28,7 +27,8 @@ from keel.mesh.membership.key_pairs import SigningPair
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
 from keel.ports import Host
-from keel.types import EtcdMemberId, MeshId, Secret, SigningKey
+from keel.results.errors import BadValue
+from keel.values.types import EtcdMemberId, MeshId, Secret, SigningKey
 
 
 def enrolment(host: Host, mesh: MeshId, pair: SigningPair, key: Secret) -> bytes:

@@ -13,7 +13,7 @@ from keel.mesh.etcdstate import RecordState
 from keel.mesh.etcdstate.bootstraps import RECORD_LIFE, BootstrapAttempt
 from keel.mesh.membership import dsse, records
 from keel.mesh.membership.key_pairs import SigningPair
-from keel.types import (
+from keel.values.types import (
     EtcdClusterId,
     EtcdMemberId,
     Fingerprint,

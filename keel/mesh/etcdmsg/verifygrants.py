@@ -26,8 +26,7 @@ from typing import TypeVar
 from cryptography import x509
 from msgspec import Struct
 
-from keel import codec, rule_names
-from keel.errors import BadSignature, BadValue, PkiRejected, Refused
+from keel.formats import codec
 from keel.mesh.etcd.ids import bootstrap_cluster_id, cluster_token
 from keel.mesh.etcdmsg import KIND_CLUSTER, MAX_RECORD_BYTES, ClusterRecord, Grant
 from keel.mesh.etcdmsg.signedrecords import KIND_ENROLMENT, KIND_REVOCATION, Enrolment, Revocation
@@ -37,7 +36,9 @@ from keel.mesh.etcdstate.bootstraps import BOOTSTRAP_SIZE, RECORD_LIFE
 from keel.mesh.membership import dsse
 from keel.mesh.membership.records import HOLDER, RESET, Generation, ResetRecord, SignerRecord
 from keel.mesh.node import clock_skew
-from keel.types import Fingerprint, MeshId, SigningKey
+from keel.results import rule_names
+from keel.results.errors import BadSignature, BadValue, PkiRejected, Refused
+from keel.values.types import Fingerprint, MeshId, SigningKey
 
 T = TypeVar("T", SignerRecord, ResetRecord, ClusterRecord)
 M = TypeVar("M", bound=Enrolment | Revocation)

@@ -10,7 +10,6 @@ A root signs one intermediate certificate per member, and each member signs its 
 Input that breaks a rule raises `PkiRejected`.
 """
 
-from keel.errors import PkiRejected as PkiRejected
 from keel.mesh.etcdpki.certs import (
     Algorithm as Algorithm,
     Authority as Authority,
@@ -38,4 +37,5 @@ from keel.mesh.etcdpki.profile import (
     LEAF_LIFE as LEAF_LIFE,
     ROOT_LIFE as ROOT_LIFE,
 )
-from keel.types import Secret as Secret
+from keel.results.errors import PkiRejected as PkiRejected
+from keel.values.types import Secret as Secret

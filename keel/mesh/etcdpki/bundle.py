@@ -14,10 +14,10 @@ from collections.abc import Iterable
 
 from cryptography import x509
 
-from keel.errors import PkiRejected
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdpki.profile import CertificateKind, profile_check
-from keel.types import Fingerprint
+from keel.results.errors import PkiRejected
+from keel.values.types import Fingerprint
 
 MAX_ROOTS = 2
 

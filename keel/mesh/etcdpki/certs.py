@@ -29,8 +29,8 @@ from cryptography.hazmat.primitives.serialization import (
 from cryptography.x509.oid import SignatureAlgorithmOID
 from msgspec import Struct
 
-from keel.errors import Internal, PkiRejected
-from keel.types import Fingerprint, MeshId, Secret
+from keel.results.errors import Internal, PkiRejected
+from keel.values.types import Fingerprint, MeshId, Secret
 
 Serial = NewType("Serial", str)  # 40 hex digits
 PublicKeyHash = NewType("PublicKeyHash", str)  # SHA-256 of a SubjectPublicKeyInfo, in hex

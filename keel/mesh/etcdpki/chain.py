@@ -10,10 +10,10 @@ from ipaddress import IPv6Address
 
 from cryptography import x509
 
-from keel.errors import PkiRejected
 from keel.mesh.etcdpki import Credential, certs
 from keel.mesh.etcdpki.profile import CertificateKind, profile_check
-from keel.types import MeshId
+from keel.results.errors import PkiRejected
+from keel.values.types import MeshId
 
 
 def check_grant(

@@ -17,11 +17,11 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from msgspec import Struct
 
-from keel.errors import Internal, PkiRejected
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdpki.certs import Authority, Serial
 from keel.mesh.etcdpki.profile import BACKDATED, MAX_SERIAL_BITS
-from keel.types import Fingerprint
+from keel.results.errors import Internal, PkiRejected
+from keel.values.types import Fingerprint
 
 CRL_LIFE = timedelta(days=30)
 MAX_CRL_BYTES = 1 << 20  # about 20,000 entries; a roster record has a lower limit

@@ -16,7 +16,6 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from msgspec import Struct
 
-from keel.errors import Internal, PkiRejected
 from keel.mesh.etcd.ids import member_name
 from keel.mesh.etcdpki import certs, profile
 from keel.mesh.etcdpki.certs import Authority, Generation, PublicKey, PublicKeyHash
@@ -27,7 +26,8 @@ from keel.mesh.etcdpki.profile import (
     profile_check,
     template_for,
 )
-from keel.types import MeshId, Secret
+from keel.results.errors import Internal, PkiRejected
+from keel.values.types import MeshId, Secret
 
 SERIAL_BYTES = 20
 """The number of random bytes that the `serial` argument of each function must have."""

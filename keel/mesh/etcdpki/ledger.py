@@ -19,12 +19,12 @@ from pathlib import Path
 from cryptography import x509
 from msgspec import Struct
 
-from keel import codec
-from keel.errors import BadValue, StateCorrupt
+from keel.formats import codec
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdpki.crls import Reason, Revoked
-from keel.record_types import StateRecord
-from keel.types import SigningKey
+from keel.results.errors import BadValue, StateCorrupt
+from keel.values.record_types import StateRecord
+from keel.values.types import SigningKey
 
 
 class Event(StrEnum):

@@ -15,10 +15,10 @@ from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKey
 from cryptography.x509.oid import ExtendedKeyUsageOID
 from msgspec import Struct
 
-from keel.errors import Internal, PkiRejected
 from keel.mesh.etcd.ids import member_name
 from keel.mesh.etcdpki import certs
-from keel.types import LOCALHOST, NAME_DOMAIN, MeshId
+from keel.results.errors import Internal, PkiRejected
+from keel.values.types import LOCALHOST, NAME_DOMAIN, MeshId
 
 ROOT_LIFE = timedelta(days=3650)
 """How long a root certificate is valid."""
@@ -91,7 +91,7 @@ def template_for(
 
     `name` is the number of an intermediate, or the name of a program. For SERVER it is the member's
     name, or empty if several members have that name. `in_domain` adds NAME.keel, which a stored
-    certificate may lack (keel.old_formats).
+    certificate may lack (keel.formats.old_formats).
     """
     addresses = [x509.IPAddress(address), x509.IPAddress(LOCALHOST)]
     match kind:

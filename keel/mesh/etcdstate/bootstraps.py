@@ -10,9 +10,9 @@ from ipaddress import IPv6Address
 
 from msgspec import Struct
 
-from keel.errors import Internal
-from keel.record_types import StateRecord, replace
-from keel.types import EtcdClusterId, Fingerprint, FormationId, Nonce, SigningKey
+from keel.results.errors import Internal
+from keel.values.record_types import StateRecord, replace
+from keel.values.types import EtcdClusterId, Fingerprint, FormationId, Nonce, SigningKey
 
 RECORD_LIFE = timedelta(hours=1)
 BOOTSTRAP_SIZE = 3
@@ -53,7 +53,7 @@ class BootstrapAttempt(StateRecord, frozen=True, kw_only=True):
 
 
 class LostRecords(Struct, frozen=True, kw_only=True):
-    """The earlier form of `doubted_roots` (keel.old_formats)."""
+    """The earlier form of `doubted_roots` (keel.formats.old_formats)."""
 
     signer: SigningKey  # the member that signed what the ledger lacks
     noticed: datetime

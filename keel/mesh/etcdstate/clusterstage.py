@@ -18,10 +18,10 @@ may be applied.
 
 from enum import StrEnum
 
-from keel import rule_names
-from keel.errors import Refused
-from keel.record_types import StateRecord, replace
-from keel.types import EtcdClusterId, EtcdMemberId, FormationId, Nonce, RecordHash
+from keel.results import rule_names
+from keel.results.errors import Refused
+from keel.values.record_types import StateRecord, replace
+from keel.values.types import EtcdClusterId, EtcdMemberId, FormationId, Nonce, RecordHash
 
 
 class Stage(StrEnum):

@@ -8,14 +8,14 @@ from collections.abc import Iterable
 from contextlib import suppress
 from itertools import chain
 
-from keel.errors import PkiRejected
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import signer
 from keel.mesh.etcdstate.remedies import if_stolen as if_stolen, replace_root as replace_root
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import SignerRecord, SigningRecord
 from keel.mesh.membership.succession import has_left
-from keel.types import SigningKey
+from keel.results.errors import PkiRejected
+from keel.values.types import SigningKey
 
 
 def had_key(state: State, subject: SigningKey) -> bool:

@@ -15,8 +15,7 @@ from typing import TypeVar
 from cryptography import x509
 from msgspec import Struct
 
-from keel import codec, old_formats
-from keel.errors import BadValue, PkiRejected, StateCorrupt
+from keel.formats import codec, old_formats
 from keel.mesh import etcdpki
 from keel.mesh.channel.worker_api import WorkerRequest
 from keel.mesh.etcdpki import Credential, bundle, certs, crls
@@ -29,8 +28,9 @@ from keel.mesh.membership import dsse
 from keel.mesh.membership.records import SignerRecord, SigningRecord
 from keel.mesh.node import store
 from keel.ports import Host
-from keel.record_types import StateRecord
-from keel.types import Fingerprint, NodeName, Secret, parse_hex
+from keel.results.errors import BadValue, PkiRejected, StateCorrupt
+from keel.values.record_types import StateRecord
+from keel.values.types import Fingerprint, NodeName, Secret, parse_hex
 
 T = TypeVar("T")
 

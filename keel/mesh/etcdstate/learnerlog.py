@@ -5,8 +5,8 @@ from ipaddress import IPv6Address
 
 from msgspec import Struct
 
-from keel.record_types import StateRecord
-from keel.types import EtcdMemberId, SigningKey
+from keel.values.record_types import StateRecord
+from keel.values.types import EtcdMemberId, SigningKey
 
 
 class EtcdHealth(Struct, frozen=True, kw_only=True):

@@ -10,7 +10,6 @@ Invariants:
 
 from contextlib import suppress
 
-from keel.errors import StateCorrupt
 from keel.mesh.etcdpki import bundle, certs
 from keel.mesh.etcdpki.profile import BACKDATED
 from keel.mesh.etcdstate import files
@@ -18,7 +17,8 @@ from keel.mesh.etcdstate.bootstraps import BootstrapLog
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import SignerRecord
 from keel.ports import Host
-from keel.record_types import replace
+from keel.results.errors import StateCorrupt
+from keel.values.record_types import replace
 
 
 def note(host: Host) -> None:

@@ -3,8 +3,8 @@
 from datetime import datetime
 from enum import StrEnum
 
-from keel.record_types import StateRecord, replace
-from keel.types import SigningKey
+from keel.values.record_types import StateRecord, replace
+from keel.values.types import SigningKey
 
 
 class Wanted(StrEnum):
@@ -14,7 +14,7 @@ class Wanted(StrEnum):
     RELAY: This node must fetch the intermediate certificate for a node that it invited.
     LEARNER: A member is waiting to be added to etcd as a learner.
     REPLACE: This node needs a new etcd member ID, after `keel mesh etcd recover`.
-    REVOKE, CONFIRMATION: Not used. An old queue may contain them (keel.old_formats).
+    REVOKE, CONFIRMATION: Not used. An old queue may contain them (keel.formats.old_formats).
     """
 
     ENROL = "enrol"

@@ -4,8 +4,8 @@ from collections.abc import Collection
 
 from keel.mesh.membership import commands, record_builder
 from keel.mesh.node.snapshot import Node
-from keel.remedy import Case, Place, Remedy, run, when
-from keel.types import SigningKey
+from keel.results.remedy import Case, Place, Remedy, run, when
+from keel.values.types import SigningKey
 
 
 def trust_signer(name: str) -> Remedy:

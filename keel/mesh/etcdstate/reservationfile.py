@@ -12,7 +12,6 @@ The refusals are also read on the node that sent the request. So they name this 
 
 from datetime import timedelta
 
-from keel.errors import Refused
 from keel.mesh.etcdstate import Reservation, Stage, files
 from keel.mesh.etcdstate.signer import signer_of
 from keel.mesh.etcdstate.state import State
@@ -21,8 +20,9 @@ from keel.mesh.node import clock_check, self_record
 from keel.mesh.node.store import Node
 from keel.mesh.wireguard import commit_confirm
 from keel.ports import Host
+from keel.results.errors import Refused
 from keel.spec.model import Spec
-from keel.types import SigningKey
+from keel.values.types import SigningKey
 
 RESERVED_FOR = timedelta(minutes=10)
 

@@ -4,7 +4,6 @@ from collections.abc import Iterable
 
 from cryptography import x509
 
-from keel.errors import Refused
 from keel.mesh.etcdpki import bundle, certs
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
@@ -13,8 +12,9 @@ from keel.mesh.membership.members import Member, View
 from keel.mesh.membership.records import Generation, SignerRecord, SigningRecord
 from keel.mesh.node.store import Node
 from keel.ports import Host
-from keel.remedy import Case, Place, Remedy, run, when
-from keel.types import SigningKey
+from keel.results.errors import Refused
+from keel.results.remedy import Case, Place, Remedy, run, when
+from keel.values.types import SigningKey
 
 MAX_CANDIDATES = 8
 

@@ -13,15 +13,15 @@ from contextlib import contextmanager
 from functools import cached_property
 from typing import TypeVar
 
-from keel.errors import PkiRejected, StateCorrupt
 from keel.mesh.etcdpki import bundle, crls
 from keel.mesh.etcdpki.certs import Authority
 from keel.mesh.etcdstate import files
 from keel.mesh.membership.records import SigningRecord
 from keel.mesh.node import clock_check, spec_file, store
 from keel.ports import Host
+from keel.results.errors import PkiRejected, StateCorrupt
 from keel.spec.model import Spec
-from keel.types import SigningKey
+from keel.values.types import SigningKey
 
 T = TypeVar("T")
 

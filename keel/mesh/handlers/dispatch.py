@@ -15,7 +15,6 @@ from ipaddress import IPv6Address
 
 from msgspec import Struct, field
 
-from keel.errors import KeelError, Refused
 from keel.mesh.channel import exchange, messages, refusals
 from keel.mesh.channel.exchange import Hello, HelloAnswer, RosterRequest
 from keel.mesh.channel.handler_types import Handler, Request
@@ -31,8 +30,9 @@ from keel.mesh.node.store import Node
 from keel.mesh.reconcile import received
 from keel.mesh.wireguard.tunnel import merge_records
 from keel.ports import Host
+from keel.results.errors import KeelError, Refused
 from keel.spec.model import Spec
-from keel.types import SigningKey
+from keel.values.types import SigningKey
 
 JOIN = "join"  # etcd's part of a join has its own rate limit.
 

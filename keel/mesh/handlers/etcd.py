@@ -2,8 +2,7 @@
 
 from collections.abc import Mapping
 
-from keel import codec, rule_names
-from keel.errors import Refused
+from keel.formats import codec
 from keel.mesh import etcdmsg
 from keel.mesh.channel.handler_types import Handler, Request
 from keel.mesh.channel.limits import SLOW, STARTS_PASS
@@ -76,9 +75,11 @@ from keel.mesh.reach.messages import AskReach
 from keel.mesh.reconcile import copy_settings
 from keel.mesh.recovery import consent, files as recovery_files, seed_offer
 from keel.mesh.wireguard.tunnel import merge_records
+from keel.places.unit_names import FAST_TIMER
 from keel.ports import Host
-from keel.types import SigningKey
-from keel.unit_names import FAST_TIMER
+from keel.results import rule_names
+from keel.results.errors import Refused
+from keel.values.types import SigningKey
 
 
 def kinds() -> Mapping[str, Handler]:

@@ -3,7 +3,7 @@
 A request has no arguments. The worker decides from this node's own state alone.
 """
 
-from keel import codec
+from keel.formats import codec
 from keel.mesh.channel.worker_api import WorkerRequest
 from keel.mesh.etcd.backup import salvage
 from keel.mesh.etcd.cluster import reset
@@ -14,8 +14,8 @@ from keel.mesh.etcd.local.copy_progress import CopyAnswer
 from keel.mesh.etcdstate import files
 from keel.mesh.monitoring.alerting import command_log
 from keel.mesh.node import store
+from keel.places.unit_names import FAST_TIMER, PASSES_UNIT, SYNC_UNIT, TEND_UNIT
 from keel.ports import Host
-from keel.unit_names import FAST_TIMER, PASSES_UNIT, SYNC_UNIT, TEND_UNIT
 
 TRIGGERS = {
     TEND_UNIT: WorkerRequest.TEND,

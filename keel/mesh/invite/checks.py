@@ -18,8 +18,7 @@ from collections.abc import Collection, Mapping, Sequence
 from datetime import datetime
 from ipaddress import IPv6Address
 
-from keel import codec, rule_names
-from keel.errors import BadSignature, BadValue, Refused
+from keel.formats import codec
 from keel.mesh.channel.messages import MAX_CLOCK_SKEW
 from keel.mesh.invite.invite_state import OPEN, Claim, InvitePhase, InviteState, open_claims
 from keel.mesh.invite.messages import (
@@ -35,8 +34,10 @@ from keel.mesh.membership import commands, dsse, ipv4_addresses
 from keel.mesh.membership.addressing import prefix_of
 from keel.mesh.membership.members import View
 from keel.mesh.node.clock_skew import RESTART_NTP
-from keel.record_types import replace
-from keel.types import InviteId, MeshId, NodeName, SigningKey, parse_hex
+from keel.results import rule_names
+from keel.results.errors import BadSignature, BadValue, Refused
+from keel.values.record_types import replace
+from keel.values.types import InviteId, MeshId, NodeName, SigningKey, parse_hex
 
 _RENAME = "set node.name in /etc/keel/spec.yaml to another name, then join again"
 NEW_INVITE = "run `keel mesh invite` on a member, and join with the new token"

@@ -10,7 +10,7 @@ from ipaddress import ip_network
 
 from keel.mesh.invite.token import MAX_ENDPOINTS
 from keel.mesh.membership.members import Member, join_names
-from keel.types import Endpoint, InviteId
+from keel.values.types import Endpoint, InviteId
 
 SHOWN_ID_CHARACTERS = 8  # enough to tell one member's invites apart
 

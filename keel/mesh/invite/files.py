@@ -2,14 +2,14 @@
 
 from pathlib import Path
 
-from keel import codec
-from keel.errors import StateCorrupt
+from keel.formats import codec
 from keel.mesh.invite.invite_state import InviteState
 from keel.mesh.invite.messages import Admitted
 from keel.mesh.node.store import read_all
 from keel.ports import Host
-from keel.record_types import StateRecord
-from keel.types import Endpoint, InviteId, MeshId, SigningKey
+from keel.results.errors import StateCorrupt
+from keel.values.record_types import StateRecord
+from keel.values.types import Endpoint, InviteId, MeshId, SigningKey
 
 
 def load_invites(host: Host) -> tuple[InviteState, ...]:

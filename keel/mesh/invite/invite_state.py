@@ -18,11 +18,20 @@ from ipaddress import IPv6Address, IPv6Network
 
 from msgspec import field
 
-from keel.errors import Refused
 from keel.mesh.invite.messages import EtcdPart
 from keel.mesh.invite.token import InviteKeys, derive
-from keel.record_types import StateRecord, replace
-from keel.types import Capability, Endpoint, InviteId, MeshId, NodeName, Secret, SigningKey, WgKey
+from keel.results.errors import Refused
+from keel.values.record_types import StateRecord, replace
+from keel.values.types import (
+    Capability,
+    Endpoint,
+    InviteId,
+    MeshId,
+    NodeName,
+    Secret,
+    SigningKey,
+    WgKey,
+)
 
 LIFE = timedelta(hours=24)
 REMEMBERED = timedelta(hours=24)  # A node that comes too late still learns why it is refused.

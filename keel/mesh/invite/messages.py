@@ -19,13 +19,13 @@ from datetime import datetime
 
 from msgspec import Struct, field
 
-from keel.errors import BadSignature, BadValue, PeerError
 from keel.mesh.channel.messages import message_hash
 from keel.mesh.channel.refusals import Refusal, parse_plain
 from keel.mesh.invite.token import EtcdHint, InviteKeys
 from keel.mesh.membership import dsse
 from keel.mesh.membership.key_pairs import SigningPair
-from keel.types import (
+from keel.results.errors import BadSignature, BadValue, PeerError
+from keel.values.types import (
     Capability,
     Endpoint,
     InviteId,

@@ -30,10 +30,10 @@ from itertools import islice
 
 from msgspec import Struct
 
-from keel import rule_names
-from keel.errors import Refused
 from keel.mesh.membership.key_pairs import WgPair, wg_pair
-from keel.types import (
+from keel.results import rule_names
+from keel.results.errors import Refused
+from keel.values.types import (
     Endpoint,
     Fingerprint,
     InviteId,

@@ -13,8 +13,7 @@ Invariants:
 from collections.abc import Sequence
 from datetime import datetime
 
-from keel import codec
-from keel.errors import PeerError, Refused
+from keel.formats import codec
 from keel.mesh.invite import fallback, files, invite_state
 from keel.mesh.invite.checks import NEW_INVITE
 from keel.mesh.invite.invite_state import InvitePhase, InviteState
@@ -25,11 +24,12 @@ from keel.mesh.node.store import Node
 from keel.mesh.reach import host_names_lookup
 from keel.mesh.reach.endpoints import is_usable
 from keel.mesh.wireguard import commit_confirm, tunnel
-from keel.outcome import Done
 from keel.ports import Deadline, Host, WgPeerState
-from keel.record_types import replace
+from keel.results.errors import PeerError, Refused
+from keel.results.outcome import Done
 from keel.spec.model import Spec
-from keel.types import Endpoint, InviteId
+from keel.values.record_types import replace
+from keel.values.types import Endpoint, InviteId
 
 WAIT_SECONDS = 120.0
 TURN_SECONDS = 12.0  # The time for one endpoint, in which WireGuard sends three handshakes.

@@ -17,7 +17,6 @@ from collections.abc import Mapping
 
 from msgspec import Struct
 
-from keel.errors import ProcFailed, Refused
 from keel.mesh.lifecycle import adopt_plan
 from keel.mesh.lifecycle.adopt_plan import Address, OldPeer
 from keel.mesh.node import spec_file, store
@@ -25,12 +24,13 @@ from keel.mesh.node.store import Node
 from keel.mesh.reach import reach_exchange
 from keel.mesh.reach.current_paths import paths_of_peers
 from keel.mesh.reach.messages import MemberPath, PathKind
-from keel.outcome import Done
 from keel.ports import Host, WgDevice
 from keel.ports.links import Link
+from keel.results.errors import ProcFailed, Refused
+from keel.results.outcome import Done
 from keel.spec import edit
 from keel.spec.model import Spec
-from keel.types import Endpoint, SigningKey
+from keel.values.types import Endpoint, SigningKey
 
 PORT = "network.wireguard.port"
 ENDPOINTS = "network.wireguard.endpoints"

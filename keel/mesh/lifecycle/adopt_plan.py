@@ -9,13 +9,13 @@ from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_net
 
 from msgspec import Struct
 
-from keel.errors import Refused
 from keel.mesh.invite.token import MAX_ENDPOINTS
 from keel.mesh.reach.messages import MemberPath
 from keel.mesh.wireguard.wgconf import peer_for
 from keel.ports import WgPeerState
 from keel.ports.links import Link
-from keel.types import Endpoint, SigningKey, WgKey
+from keel.results.errors import Refused
+from keel.values.types import Endpoint, SigningKey, WgKey
 
 Address = IPv4Address | IPv6Address
 Network = IPv4Network | IPv6Network

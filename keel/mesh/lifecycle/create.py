@@ -10,7 +10,6 @@ Invariants:
 * A new mesh gets no second member before its recovery key, even if `create` is interrupted.
 """
 
-from keel.errors import KeelError, Refused
 from keel.mesh.etcd.local import series
 from keel.mesh.membership import dsse
 from keel.mesh.membership.records import GENESIS, Admission, Genesis
@@ -18,10 +17,11 @@ from keel.mesh.membership.trust_store import TrustStore
 from keel.mesh.node import clock_check, last_pass, removed, self_record, store, units
 from keel.mesh.node.store import Identity, Node
 from keel.mesh.wireguard import access_checks, tunnel
-from keel.outcome import Done, Plan, Row
 from keel.ports import Host
+from keel.results.errors import KeelError, Refused
+from keel.results.outcome import Done, Plan, Row
 from keel.spec.model import Spec
-from keel.types import NodeName, parse_name
+from keel.values.types import NodeName, parse_name
 
 MAKE_KEYS = "create this node's signing key and WireGuard key"
 

@@ -15,7 +15,6 @@ Invariants:
 
 from collections.abc import Collection, Iterable
 
-from keel.errors import Refused
 from keel.mesh.invite import files, invite_state
 from keel.mesh.invite.invite_state import OPEN, InvitePhase, InviteState
 from keel.mesh.membership import members, succession
@@ -23,11 +22,12 @@ from keel.mesh.membership.members import join_names, list_names
 from keel.mesh.node import clone_watch, removed, store, units
 from keel.mesh.node.store import Node
 from keel.mesh.wireguard import commit_confirm, tunnel
-from keel.outcome import Done
 from keel.ports import Host
-from keel.record_types import replace
+from keel.results.errors import Refused
+from keel.results.outcome import Done
 from keel.spec.model import Spec
-from keel.types import SigningKey
+from keel.values.record_types import replace
+from keel.values.types import SigningKey
 
 
 def cancel(host: Host, spec: Spec, wanted: str) -> Done[InviteState]:

@@ -20,8 +20,7 @@ from typing import Protocol
 
 from msgspec import Struct
 
-from keel import codec
-from keel.errors import KeelError, PeerError, Refused
+from keel.formats import codec
 from keel.mesh.channel import exchange, refusals
 from keel.mesh.invite import checks, files, invite_state, messages
 from keel.mesh.invite.invite_state import Claim, InvitePhase, InviteState
@@ -32,10 +31,12 @@ from keel.mesh.membership.records import ADMISSION, Admission
 from keel.mesh.node import catch_up, clock_check, clone_watch, removed, self_record, store, units
 from keel.mesh.node.store import Node
 from keel.mesh.wireguard import commit_confirm, tunnel
+from keel.places.unit_names import PASSES_UNIT
 from keel.ports import Deadline, Host
-from keel.record_types import replace
+from keel.results.errors import KeelError, PeerError, Refused
 from keel.spec.model import Spec
-from keel.types import (
+from keel.values.record_types import replace
+from keel.values.types import (
     Capability,
     Endpoint,
     Fingerprint,
@@ -45,7 +46,6 @@ from keel.types import (
     Secret,
     SigningKey,
 )
-from keel.unit_names import PASSES_UNIT
 
 NTP_SECONDS = 3600.0
 """How long after a boot keel waits for NTP. After that, invites expire even without NTP."""

@@ -15,7 +15,6 @@ Invariants:
   the join before the whole chain has arrived.
 """
 
-from keel.errors import KeelError, Refused
 from keel.mesh.channel.exchange import Hello
 from keel.mesh.invite import files
 from keel.mesh.invite.invite_state import Claim, InvitePhase, InviteState, open_at
@@ -27,9 +26,10 @@ from keel.mesh.node import store, units
 from keel.mesh.node.store import Node
 from keel.mesh.wireguard import tunnel
 from keel.ports import Host
-from keel.record_types import replace
+from keel.results.errors import KeelError, Refused
 from keel.spec.model import Spec
-from keel.types import SigningKey
+from keel.values.record_types import replace
+from keel.values.types import SigningKey
 
 MAX_UNKNOWN_LINKS = 64  # The most admissions in a chain that this node may have missed.
 

@@ -9,8 +9,7 @@ import os
 from collections.abc import Callable
 from datetime import datetime
 
-from keel import codec
-from keel.errors import PeerError
+from keel.formats import codec
 from keel.mesh.channel.exchange import JOIN_PATH
 from keel.mesh.channel.messages import MAX_CLOCK_SKEW
 from keel.mesh.invite import fallback, messages
@@ -21,6 +20,7 @@ from keel.mesh.membership import addressing
 from keel.mesh.node import self_record
 from keel.mesh.wireguard import wgconf
 from keel.ports import Deadline, Host, WgPeer, WgPeerState
+from keel.results.errors import PeerError
 from keel.spec.model import Spec
 
 FIRST_CONTACT_SECONDS = 60.0

@@ -13,7 +13,7 @@ from keel.mesh.membership import key_pairs
 from keel.mesh.node import store
 from keel.mesh.node.store import Identity
 from keel.ports import Host
-from keel.types import MeshId, Secret
+from keel.values.types import MeshId, Secret
 
 
 def files(host: Host, mesh: MeshId) -> tuple[Path, Path]:

@@ -7,17 +7,17 @@ Invariants:
      node's vote, and only `keel mesh leave` checks the quorum.
 """
 
-from keel.errors import Refused
 from keel.mesh.invite.messages import Admitted
 from keel.mesh.membership import dsse
 from keel.mesh.membership.records import Admission
 from keel.mesh.node import self_record, spec_file
 from keel.mesh.node.store import Node
-from keel.outcome import Row
 from keel.ports import Host
-from keel.record_types import replace
+from keel.results.errors import Refused
+from keel.results.outcome import Row
 from keel.spec.model import Installation, Overlay, Overlays, Spec
-from keel.types import Capability, Mode
+from keel.values.record_types import replace
+from keel.values.types import Capability, Mode
 
 JOIN_AGAIN = "run `keel mesh leave`, and then `keel mesh join --no-etcd` with a new invite"
 

@@ -5,8 +5,7 @@ This module sends nothing, because any request to the inviter would claim the in
 
 from datetime import datetime
 
-from keel import codec, rule_names
-from keel.errors import Refused
+from keel.formats import codec
 from keel.mesh.channel.messages import MAX_CLOCK_SKEW
 from keel.mesh.etcd.local import series
 from keel.mesh.invite.checks import AFTER_EXPIRY, SET_CLOCK
@@ -18,8 +17,10 @@ from keel.mesh.membership.addressing import prefix_of
 from keel.mesh.node import removed, self_record
 from keel.mesh.node.store import Node
 from keel.mesh.wireguard import commit_confirm
-from keel.outcome import Plan, Row
 from keel.ports import Host
+from keel.results import rule_names
+from keel.results.errors import Refused
+from keel.results.outcome import Plan, Row
 from keel.spec.model import Spec
 
 

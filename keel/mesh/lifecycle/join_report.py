@@ -8,7 +8,6 @@ from collections.abc import Sequence
 
 from msgspec import Struct
 
-from keel.errors import KeelError
 from keel.mesh.etcd.cluster.add_learners import NEXT_TEND
 from keel.mesh.etcd.cluster.learner_plan import NONE_RESPONDS, ONE_AT_A_TIME, not_started
 from keel.mesh.etcd.cluster.member_list import NEXT_ATTEMPT
@@ -22,9 +21,10 @@ from keel.mesh.invite.token import EtcdHint
 from keel.mesh.membership.members import join_names
 from keel.mesh.node.store import Node
 from keel.mesh.node.tend_steps import ETCD, RECOVERY
-from keel.outcome import Result, StepResult, Waiting
 from keel.ports import Host
-from keel.record_types import replace
+from keel.results.errors import KeelError
+from keel.results.outcome import Result, StepResult, Waiting
+from keel.values.record_types import replace
 
 STARTS_WITH_THIRD = "etcd starts when the mesh has three members that can run etcd."
 WAITS_FOR_ETCD = "This node is waiting to be added to the etcd cluster."

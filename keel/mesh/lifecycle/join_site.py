@@ -7,7 +7,6 @@ does harm. After the join, the new node states the fact.
 
 from collections.abc import Iterable
 
-from keel.errors import KeelError
 from keel.mesh.etcdstate.signer import signer_member
 from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.fallback import public
@@ -20,8 +19,9 @@ from keel.mesh.node.store import Node
 from keel.mesh.reach import path_status, site_loss, sites
 from keel.mesh.reach.tolerance import Keys, Topology
 from keel.ports import Host
+from keel.results.errors import KeelError
 from keel.spec.model import Spec
-from keel.types import Endpoint
+from keel.values.types import Endpoint
 
 ASK_SECONDS = 6.0  # WireGuard repeats a handshake after five seconds.
 CONSEQUENCES = """\

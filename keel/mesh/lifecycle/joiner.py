@@ -30,16 +30,6 @@ from typing import Protocol
 
 from msgspec import Struct
 
-from keel import rule_names
-from keel.errors import (
-    BadSignature,
-    BadValue,
-    KeelError,
-    PeerError,
-    Refused,
-    after_change,
-    taking_back,
-)
 from keel.mesh.channel import rpc
 from keel.mesh.channel.exchange import HELLO, NO_CONFIRMATION, Hello, HelloAnswer
 from keel.mesh.invite import messages
@@ -55,12 +45,22 @@ from keel.mesh.node import clock_check, hosts_file, last_pass, removed, self_rec
 from keel.mesh.node.store import Identity, Node
 from keel.mesh.reach import host_names_lookup
 from keel.mesh.wireguard import access_checks, tunnel
-from keel.outcome import Done, Plan
 from keel.ports import Deadline, Host, WgPeer
-from keel.record_types import replace
-from keel.remedy import Case, run, when
+from keel.results import rule_names
+from keel.results.errors import (
+    BadSignature,
+    BadValue,
+    KeelError,
+    PeerError,
+    Refused,
+    after_change,
+    taking_back,
+)
+from keel.results.outcome import Done, Plan
+from keel.results.remedy import Case, run, when
 from keel.spec.model import Spec
-from keel.types import Endpoint, MeshId, SigningKey
+from keel.values.record_types import replace
+from keel.values.types import Endpoint, MeshId, SigningKey
 
 CONFIRM_SECONDS = 60.0
 TRY_SECONDS = 15.0  # A confirmation that is repeated later gets one attempt.

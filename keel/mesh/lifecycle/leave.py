@@ -25,7 +25,6 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from keel.errors import KeelError, Refused, after_change
 from keel.mesh.channel import broadcast
 from keel.mesh.etcd.backup import held_copy, restore_record
 from keel.mesh.etcd.cluster import member_removal, quorum_policy
@@ -39,10 +38,11 @@ from keel.mesh.node import etcd_proxy, hosts_file, set_aside, store, units
 from keel.mesh.node.store import Node
 from keel.mesh.reach import path_status
 from keel.mesh.wireguard import commit_confirm, tunnel
-from keel.outcome import Done, Plan, Planned
 from keel.ports import Host
-from keel.record_types import replace
+from keel.results.errors import KeelError, Refused, after_change
+from keel.results.outcome import Done, Plan, Planned
 from keel.spec.model import Spec
+from keel.values.record_types import replace
 
 ResolveAlerts = Callable[[Host, Spec], bool]
 """Resolves this node's alerts, and returns whether every channel was notified."""

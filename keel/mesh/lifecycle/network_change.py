@@ -14,8 +14,8 @@ from keel.mesh.node import (
     store,
 )
 from keel.mesh.wireguard import commit_confirm, tunnel
-from keel.outcome import Done, Plan
 from keel.ports import Host
+from keel.results.outcome import Done, Plan
 from keel.spec.model import Spec
 
 

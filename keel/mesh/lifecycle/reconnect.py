@@ -29,7 +29,7 @@ from keel.mesh.reach.current_paths import paths_of_peers
 from keel.mesh.reach.messages import MemberPath, PathKind
 from keel.ports import Host
 from keel.spec.model import Spec
-from keel.types import Endpoint, SigningKey
+from keel.values.types import Endpoint, SigningKey
 
 
 class _CutOff(Struct, frozen=True):

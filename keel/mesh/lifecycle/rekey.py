@@ -40,7 +40,6 @@ from contextlib import AbstractContextManager, contextmanager
 
 from msgspec import Struct
 
-from keel.errors import KeelError, Refused
 from keel.mesh.channel import broadcast, exchange, rpc
 from keel.mesh.channel.exchange import RosterAnswer, RosterRequest
 from keel.mesh.etcd.cluster import election_timeout
@@ -56,13 +55,14 @@ from keel.mesh.node.store import KeyRotation, Node
 from keel.mesh.reach.relay_addresses import is_relayed
 from keel.mesh.wireguard import tunnel
 from keel.mesh.wireguard.wgconf import find_peer
-from keel.outcome import Done, Incomplete, Plan
+from keel.places.unit_names import SYNC_UNIT
 from keel.ports import Deadline, Host
 from keel.ports.clock import attempts
-from keel.record_types import replace
+from keel.results.errors import KeelError, Refused
+from keel.results.outcome import Done, Incomplete, Plan
 from keel.spec.model import Spec
-from keel.types import Secret, SigningKey, WgKey
-from keel.unit_names import SYNC_UNIT
+from keel.values.record_types import replace
+from keel.values.types import Secret, SigningKey, WgKey
 
 COMMAND_SECONDS = 90.0  # Enough for nine members that rotate their keys one after the other.
 LOCK_SECONDS = 150.0  # Longer than the command holds the lock.

@@ -11,8 +11,8 @@ from keel.mesh.channel.exchange import RosterAnswer
 from keel.mesh.membership import roster
 from keel.mesh.membership.members import Member, View, join_names
 from keel.mesh.membership.roster import Roster
-from keel.record_types import StateRecord
-from keel.types import SigningKey
+from keel.values.record_types import StateRecord
+from keel.values.types import SigningKey
 
 PUSH_SECONDS = 2.0
 """A member that has received the new key cannot reach this node until the push ends, and etcd's

@@ -15,7 +15,6 @@ Invariants:
 from contextlib import suppress
 from datetime import timedelta
 
-from keel.errors import KeelError
 from keel.mesh.channel import exchange, rpc
 from keel.mesh.channel.exchange import ROSTER, RosterAnswer, RosterRequest
 from keel.mesh.membership import roster
@@ -27,8 +26,9 @@ from keel.mesh.reach.usable_endpoints import usable
 from keel.mesh.wireguard import tunnel
 from keel.mesh.wireguard.wgconf import find_peer
 from keel.ports import Deadline, Host, WgPeer
+from keel.results.errors import KeelError
 from keel.spec.model import Spec
-from keel.types import Endpoint
+from keel.values.types import Endpoint
 
 NOTICE_SECONDS = 8.0  # WireGuard repeats a lost handshake after five seconds.
 SESSION_LIFE = timedelta(seconds=180)

@@ -10,12 +10,12 @@ Invariants:
 
 from msgspec import Struct
 
-from keel.errors import Refused
 from keel.mesh.membership import commands
 from keel.mesh.membership.record_builder import Right
 from keel.mesh.node.pending_change import WINDOW_SECONDS, Means
-from keel.outcome import Plan
-from keel.remedy import Case, Remedy, run, when
+from keel.results.errors import Refused
+from keel.results.outcome import Plan
+from keel.results.remedy import Case, Remedy, run, when
 
 TELL = "tell-members"
 WITH_KEY = "with the recovery key in FILE"

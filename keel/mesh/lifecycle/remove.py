@@ -29,8 +29,6 @@ from ipaddress import IPv6Address
 
 from msgspec import Struct, field
 
-from keel import rule_names
-from keel.errors import KeelError, Refused, after_change, taking_back
 from keel.mesh.channel import broadcast, silence
 from keel.mesh.etcd.backup import daily
 from keel.mesh.etcd.cluster import leadership, member_removal
@@ -48,12 +46,14 @@ from keel.mesh.node.pending_change import Means, PeerRemoval, PendingChange
 from keel.mesh.node.store import Node, others
 from keel.mesh.reach.current_paths import paths_of_peers
 from keel.mesh.wireguard import commit_confirm
-from keel.outcome import Done, Incomplete, Plan
 from keel.ports import Host
-from keel.record_types import replace
-from keel.remedy import NextCommand, Remedy
+from keel.results import rule_names
+from keel.results.errors import KeelError, Refused, after_change, taking_back
+from keel.results.outcome import Done, Incomplete, Plan
+from keel.results.remedy import NextCommand, Remedy
 from keel.spec.model import Spec
-from keel.types import SigningKey
+from keel.values.record_types import replace
+from keel.values.types import SigningKey
 
 
 class Removed(Struct, frozen=True, kw_only=True):

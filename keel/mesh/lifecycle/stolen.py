@@ -18,9 +18,6 @@ Invariants:
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from keel import rule_names
-from keel.errors import DiskTrouble, Refused, after_change
-from keel.majority import is_majority
 from keel.mesh.channel import broadcast
 from keel.mesh.etcd.backup import daily
 from keel.mesh.etcd.cluster import member_removal, quorum_policy
@@ -32,17 +29,20 @@ from keel.mesh.lifecycle import removal_policy, remove
 from keel.mesh.lifecycle.remove import Removed
 from keel.mesh.membership import commands, dsse, record_builder, succession
 from keel.mesh.membership.key_pairs import SigningPair
+from keel.mesh.membership.majority import is_majority
 from keel.mesh.membership.members import Member, join_names
 from keel.mesh.membership.records import KeyRemoval, RecoveryKey
 from keel.mesh.node import removed, store, units
 from keel.mesh.node.store import Node
 from keel.mesh.reach import last_paths
 from keel.mesh.wireguard import commit_confirm, tunnel
-from keel.outcome import Done, Plan, Waiting
 from keel.ports import Host
-from keel.remedy import Case, NextCommand, Place, Remedy, run, when
+from keel.results import rule_names
+from keel.results.errors import DiskTrouble, Refused, after_change
+from keel.results.outcome import Done, Plan, Waiting
+from keel.results.remedy import Case, NextCommand, Place, Remedy, run, when
 from keel.spec.model import Spec
-from keel.types import SigningKey
+from keel.values.types import SigningKey
 
 LAST_CALL_SECONDS = 3.0
 """The time for sending the removal through a stolen relay, before its peer is dropped."""

@@ -3,16 +3,16 @@
 keel.mesh.membership.trust_store says what a trust root may do.
 """
 
-from keel.errors import Refused
 from keel.mesh.membership import members, trust_store as trust
 from keel.mesh.membership.members import Member
 from keel.mesh.membership.trust_store import Origin, TrustRoot
 from keel.mesh.node import removed, self_record, store, units
 from keel.mesh.wireguard import commit_confirm
-from keel.outcome import Done
 from keel.ports import Host
-from keel.record_types import replace
+from keel.results.errors import Refused
+from keel.results.outcome import Done
 from keel.spec.model import Spec
+from keel.values.record_types import replace
 
 
 def listing(host: Host) -> list[dict[str, str]]:

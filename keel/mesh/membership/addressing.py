@@ -7,7 +7,7 @@ import hashlib
 from ipaddress import IPv6Address, IPv6Network
 
 from keel.mesh.membership.dsse import Envelope
-from keel.types import MeshId, SigningKey
+from keel.values.types import MeshId, SigningKey
 
 _INVITES = b"\xff\xff"  # prefix:ffff::/80 is for the temporary addresses of open invites
 

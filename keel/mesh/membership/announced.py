@@ -17,7 +17,7 @@ from typing import Generic, TypeVar
 from msgspec import Struct
 
 from keel.spec.model import DEFAULT_ELECTION_MS, MAX_QUOTA_MB, MIN_ELECTION_MS, MIN_QUOTA_MB, Spec
-from keel.types import parse_ipv4_range, parse_name
+from keel.values.types import parse_ipv4_range, parse_name
 
 SLOW_DISK = "slow-disk"  # A member lists this in `versions` while the disk of its etcd is slow.
 LOW_DISK = "low-disk"  # A member lists this in `versions` while its disk has little free space.

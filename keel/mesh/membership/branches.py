@@ -9,7 +9,7 @@ from collections import defaultdict
 from collections.abc import Container, Iterable, Mapping
 
 from keel.mesh.membership.validation import VerifiedRecord
-from keel.types import SigningKey
+from keel.values.types import SigningKey
 
 
 def heads(

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Sequence
 
 from keel.mesh.membership import succession
 from keel.mesh.membership.members import View
-from keel.types import SigningKey
+from keel.values.types import SigningKey
 
 KEY_OPTION = ("--key", "FILE")
 

@@ -16,11 +16,11 @@ from typing import TypeVar
 
 from msgspec import Struct
 
-from keel import codec
-from keel.errors import BadSignature, BadValue
+from keel.formats import codec
 from keel.mesh.membership import key_pairs
-from keel.record_types import replace
-from keel.types import Fingerprint, RecordHash, SigningKey
+from keel.results.errors import BadSignature, BadValue
+from keel.values.record_types import replace
+from keel.values.types import Fingerprint, RecordHash, SigningKey
 
 T = TypeVar("T")
 

@@ -21,7 +21,7 @@ from collections.abc import Iterable, Mapping
 
 from keel.mesh.membership.branches import nearest_admitters
 from keel.mesh.membership.validation import VerifiedRecord
-from keel.types import SigningKey
+from keel.values.types import SigningKey
 
 MAX_DEPTH = 8
 """A key further from the founder counts as its admitter at this distance. That bounds the work."""

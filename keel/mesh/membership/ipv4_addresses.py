@@ -15,7 +15,7 @@ from collections.abc import Mapping
 from ipaddress import IPv4Address, IPv4Network
 
 from keel.mesh.membership.members import Member, View
-from keel.types import MeshId, NodeName, SigningKey
+from keel.values.types import MeshId, NodeName, SigningKey
 
 _BLOCKS = 255  # The last /24 of the range is reserved.
 _HOSTS = 254  # No address ends in .0 or .255, which some programs reject.

@@ -11,8 +11,8 @@ import nacl.signing
 from msgspec import Struct
 from nacl import public, pwhash
 
-from keel.errors import BadSignature, BadValue
-from keel.types import Secret, SigningKey, WgKey, parse_hex
+from keel.results.errors import BadSignature, BadValue
+from keel.values.types import Secret, SigningKey, WgKey, parse_hex
 
 KEY_BYTES = 32
 SALT_BYTES = pwhash.argon2id.SALTBYTES

@@ -21,8 +21,6 @@ from ipaddress import IPv4Network, IPv6Address
 
 from msgspec import Struct
 
-from keel import rule_names
-from keel.errors import Refused
 from keel.mesh.membership import announced
 from keel.mesh.membership.records import (
     Admission,
@@ -32,10 +30,12 @@ from keel.mesh.membership.records import (
 )
 from keel.mesh.membership.resolver import Resolution, resolve
 from keel.mesh.membership.roster import Roster
-from keel.record_types import replace
-from keel.remedy import join_names as join_names  # belongs beside `list_names`
+from keel.results import rule_names
+from keel.results.errors import Refused
+from keel.results.remedy import join_names as join_names  # belongs beside `list_names`
 from keel.spec.model import DEFAULT_ELECTION_MS, DEFAULT_QUOTA_MB
-from keel.types import (
+from keel.values.record_types import replace
+from keel.values.types import (
     Capability,
     Endpoint,
     NodeName,

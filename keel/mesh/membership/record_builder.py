@@ -18,7 +18,7 @@ from keel.mesh.membership.records import (
 )
 from keel.mesh.membership.resolver import resolve
 from keel.mesh.membership.roster import Roster
-from keel.types import Nonce, RecordHash, SigningKey, WgKey
+from keel.values.types import Nonce, RecordHash, SigningKey, WgKey
 
 
 class Right(StrEnum):

@@ -11,7 +11,7 @@ from ipaddress import IPv6Address
 
 from msgspec import Struct
 
-from keel.types import (
+from keel.values.types import (
     Capability,
     Endpoint,
     Fingerprint,

@@ -40,7 +40,7 @@ from keel.mesh.membership import votes
 from keel.mesh.membership.records import Admission, Ballot, KeyRemoval, RecoveryKey, Removal
 from keel.mesh.membership.roster import Roster
 from keel.mesh.membership.validation import VerifiedRecord
-from keel.types import RecordHash, SigningKey
+from keel.values.types import RecordHash, SigningKey
 
 Seniority = tuple[int, list[tuple[datetime, RecordHash]]]
 """The lower value is the more senior."""

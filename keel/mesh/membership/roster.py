@@ -21,7 +21,6 @@ from typing import TypeVar
 
 from msgspec import Struct
 
-from keel.errors import BadSignature, BadValue, KeelError, Refused
 from keel.mesh.membership.flood_ranking import Branches
 from keel.mesh.membership.records import (
     ADMISSION,
@@ -33,7 +32,8 @@ from keel.mesh.membership.records import (
     SignerCopy,
 )
 from keel.mesh.membership.validation import Founding, VerifiedRecord, read, read_genesis
-from keel.types import MeshId, RecordHash, SigningKey
+from keel.results.errors import BadSignature, BadValue, KeelError, Refused
+from keel.values.types import MeshId, RecordHash, SigningKey
 
 T = TypeVar("T")
 MAX_BATCH = 8192  # records in one merge, enough for a whole roster that is read from disk

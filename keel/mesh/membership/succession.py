@@ -11,12 +11,12 @@ Invariants:
 
 from msgspec import Struct
 
-from keel import rule_names
-from keel.errors import Refused
 from keel.mesh.membership import members
 from keel.mesh.membership.members import Member, View
 from keel.mesh.membership.roster import Roster
-from keel.types import NodeName, SigningKey
+from keel.results import rule_names
+from keel.results.errors import Refused
+from keel.values.types import NodeName, SigningKey
 
 
 class Succession(Struct, frozen=True, kw_only=True):

@@ -15,8 +15,8 @@ Invariants:
 from datetime import datetime
 from enum import StrEnum
 
-from keel.record_types import StateRecord, replace
-from keel.types import SigningKey
+from keel.values.record_types import StateRecord, replace
+from keel.values.types import SigningKey
 
 
 class Origin(StrEnum):

@@ -18,11 +18,11 @@ from typing import TypeVar
 
 from msgspec import Struct
 
-from keel import codec
-from keel.errors import BadSignature, Refused
+from keel.formats import codec
 from keel.mesh.membership import addressing, dsse, records
 from keel.mesh.membership.dsse import Envelope
-from keel.types import MeshId, RecordHash, SigningKey
+from keel.results.errors import BadSignature, Refused
+from keel.values.types import MeshId, RecordHash, SigningKey
 
 SelfSigned = TypeVar("SelfSigned", records.Genesis, records.SelfRecord)
 

@@ -1,4 +1,4 @@
-"""Counts the votes to remove a member. Only earlier releases cast votes (keel.old_formats).
+"""Counts the votes to remove a member. Only earlier releases cast votes (keel.formats.old_formats).
 
 Invariants:
 * (V1) A vote is valid if its electorate lists only standing admissions. The electorate must include
@@ -19,11 +19,11 @@ from itertools import combinations
 
 from msgspec import Struct
 
-from keel.majority import is_majority
+from keel.mesh.membership.majority import is_majority
 from keel.mesh.membership.records import Admission, Ballot, Vote
 from keel.mesh.membership.roster import Roster
 from keel.mesh.membership.validation import VerifiedRecord
-from keel.types import RecordHash, SigningKey
+from keel.values.types import RecordHash, SigningKey
 
 
 class Tally(Struct, frozen=True, kw_only=True):

@@ -8,10 +8,10 @@ Invariants:
   signature.
 """
 
-from keel import rule_names
-from keel.errors import PeerError, Refused
 from keel.mesh.node.units import trigger_sync
 from keel.ports import Host
+from keel.results import rule_names
+from keel.results.errors import PeerError, Refused
 
 
 def is_behind(host: Host) -> bool:

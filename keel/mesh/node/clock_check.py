@@ -11,13 +11,13 @@ from collections.abc import Iterable
 from contextlib import suppress
 from datetime import datetime, timedelta
 
-from keel import codec
-from keel.errors import DiskTrouble, Refused
+from keel.formats import codec
 from keel.mesh.node import clock_skew, store
 from keel.mesh.node.clock_skew import ACCEPT, CORRECT_CLOCK, HighestTime, Offsets, Verdict
 from keel.mesh.node.store import Node, others
 from keel.ports import Host
-from keel.record_types import replace
+from keel.results.errors import DiskTrouble, Refused
+from keel.values.record_types import replace
 
 RUNNING_STEP = timedelta(seconds=50)  # The file is written about once a minute, not in every sync.
 UNCONFIRMED = (

@@ -8,9 +8,9 @@ from datetime import datetime, timedelta
 
 from msgspec import Struct
 
-from keel import codec
-from keel.majority import is_majority
-from keel.record_types import StateRecord, replace
+from keel.formats import codec
+from keel.mesh.membership.majority import is_majority
+from keel.values.record_types import StateRecord, replace
 
 LIMIT = timedelta(seconds=300)  # The channel refuses messages with a larger difference.
 PROOF_SECONDS = 300.0

@@ -22,8 +22,8 @@ from keel.mesh.membership.records import SelfRecord
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
 from keel.ports import Host
-from keel.record_types import StateRecord, replace
-from keel.types import RecordHash, SigningKey
+from keel.values.record_types import StateRecord, replace
+from keel.values.types import RecordHash, SigningKey
 
 QUIET_SECONDS = 300.0
 """Each machine syncs every minute, and reaches the members only about half of the time."""

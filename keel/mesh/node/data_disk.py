@@ -8,8 +8,8 @@ Invariants:
 
 from pathlib import Path
 
-from keel.errors import DiskTrouble, KeelError, Refused
 from keel.ports import Host
+from keel.results.errors import DiskTrouble, KeelError, Refused
 
 
 def directories(host: Host) -> tuple[Path, Path]:

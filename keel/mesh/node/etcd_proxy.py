@@ -15,10 +15,10 @@ Invariants:
 
 from ipaddress import IPv4Address, IPv6Address
 
-from keel.errors import ProcFailed
+from keel.places.unit_names import ETCD_PROXY_SOCKET, ETCD_PROXY_UNIT
 from keel.ports import Host
 from keel.ports.etcd import BRIDGE_PORT, CLIENT_PORT
-from keel.unit_names import ETCD_PROXY_SOCKET, ETCD_PROXY_UNIT
+from keel.results.errors import ProcFailed
 
 REMEDY = (
     f"if `ss -ltnp` shows that another program uses port {CLIENT_PORT} or {BRIDGE_PORT} on all"

@@ -10,8 +10,8 @@ Invariants:
 * (H1) Only keel's lines change: the two markers, and the lines between them that have the form of
   an entry. Next to a marker whose partner is missing, only the adjacent entries are keel's lines.
 * (H2) Adding the block and removing it again gives the same bytes as before.
-* A name is one DNS label (keel.types.parse_name). So a member gets no name with a dot, except in
-  the domain keel.
+* A name is one DNS label (keel.values.types.parse_name). So a member gets no name with a dot,
+  except in the domain keel.
 * (H3) keel adds no name that the operator's lines have. It adds no short name that means this
   machine, that the system reserves, or that a resolver could read as an IPv4 address.
 * (H4) A name that two members have points to neither of them.
@@ -26,7 +26,7 @@ from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
 
 from keel.mesh.membership.ipv4_addresses import address_of
 from keel.mesh.membership.members import View
-from keel.types import NAME_DOMAIN, MeshId, NodeName
+from keel.values.types import NAME_DOMAIN, MeshId, NodeName
 
 BEGIN = b"# BEGIN keel mesh members (to remove this block, see network.hosts_file in keel.spec(5))"
 END = b"# END keel mesh members"

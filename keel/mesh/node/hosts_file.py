@@ -15,14 +15,14 @@ import codecs
 import errno
 import re
 
-from keel.errors import DiskTrouble, StateCorrupt
 from keel.mesh.membership import ipv4_addresses
 from keel.mesh.node import hosts_block, store
 from keel.mesh.node.store import Node
-from keel.outcome import Row
 from keel.ports import Host
-from keel.record_types import StateRecord
+from keel.results.errors import DiskTrouble, StateCorrupt
+from keel.results.outcome import Row
 from keel.spec.model import Spec, Switch
+from keel.values.record_types import StateRecord
 
 MAX_BYTES = 16 << 20  # Large blocklists have a few megabytes.
 GRACE_SECONDS = 150.0

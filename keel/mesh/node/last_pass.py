@@ -3,10 +3,10 @@
 import math
 from pathlib import Path
 
-from keel.errors import KeelError, LockHeld
 from keel.mesh.node import store
 from keel.ports import Host
-from keel.record_types import StateRecord
+from keel.results.errors import KeelError, LockHeld
+from keel.values.record_types import StateRecord
 
 SILENT_SECONDS = 900.0  # This is three periods of the etcd timer.
 

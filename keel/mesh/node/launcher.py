@@ -12,8 +12,8 @@ Invariants:
 
 from collections.abc import Sequence
 
-from keel.errors import ProcFailed
-from keel.foreign_text import as_text
+from keel.results.errors import ProcFailed
+from keel.text.foreign_text import as_text
 
 GRACE_SECONDS = 5.0
 NOT_EXECUTED = 203

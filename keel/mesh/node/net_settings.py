@@ -7,8 +7,8 @@ timers use this file.
 from keel.mesh.node import store
 from keel.mesh.node.pending_change import Settings, settings_of
 from keel.ports import Host
-from keel.record_types import replace
 from keel.spec.model import Spec
+from keel.values.record_types import replace
 
 
 def load(host: Host) -> Settings | None:

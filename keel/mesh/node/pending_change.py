@@ -17,10 +17,10 @@ from datetime import datetime, timedelta
 from enum import StrEnum
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
 
-from keel.majority import is_majority
-from keel.record_types import StateRecord
+from keel.mesh.membership.majority import is_majority
 from keel.spec.model import Spec
-from keel.types import Endpoint, Nonce, SigningKey, parse_interface, parse_ipv4_range
+from keel.values.record_types import StateRecord
+from keel.values.types import Endpoint, Nonce, SigningKey, parse_interface, parse_ipv4_range
 
 WINDOW_SECONDS = 120.0
 """This is long enough to open a new SSH session over a bad link, and to run one command."""
@@ -32,7 +32,7 @@ Sessions = Collection[IPv4Address | IPv6Address]  # The remote addresses of sshd
 
 class Means(StrEnum):
     REMOVAL = "removal"  # The removal counts for all members.
-    VOTE = "vote"  # Like BLOCK. Only a stored change has this value (keel.old_formats).
+    VOTE = "vote"  # Like BLOCK. Only a stored change has this value (keel.formats.old_formats).
     BLOCK = "block"  # Only this node blocks the member.
 
 

@@ -5,10 +5,10 @@ when that node tries to join again. The report is not a proof, so the node disca
 member exchanges rosters with the node.
 """
 
-from keel.errors import Refused
 from keel.mesh.node.store import Node
 from keel.ports import Host
-from keel.remedy import Remedy, run
+from keel.results.errors import Refused
+from keel.results.remedy import Remedy, run
 
 
 def refuse_removed(host: Host, node: Node) -> None:

@@ -8,8 +8,8 @@ from collections.abc import Mapping, Sequence
 
 from keel.mesh.node import store
 from keel.ports import Host
-from keel.record_types import StateRecord
-from keel.types import Endpoint
+from keel.values.record_types import StateRecord
+from keel.values.types import Endpoint
 
 
 class Lookup(StateRecord, frozen=True, kw_only=True):

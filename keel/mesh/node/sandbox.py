@@ -7,8 +7,8 @@ that tests their work by hand must not hide that.
 import stat
 from collections.abc import Iterator
 
+from keel.places.unit_names import BACKUP_UNIT
 from keel.ports import Host
-from keel.unit_names import BACKUP_UNIT
 
 
 def notes_on_spec(host: Host) -> Iterator[str]:

@@ -13,7 +13,6 @@ Invariants:
 
 from datetime import timedelta
 
-from keel.errors import BadSignature, BadValue
 from keel.mesh.membership import announced, dsse, trust_store
 from keel.mesh.membership.announced import SLOW_DISK
 from keel.mesh.membership.members import words_of
@@ -27,9 +26,10 @@ from keel.mesh.membership.records import (
 from keel.mesh.node import catch_up, clone_watch, resolved_names, space_sample, store, unit_quota
 from keel.mesh.node.store import Node
 from keel.ports import Host
-from keel.record_types import replace
+from keel.results.errors import BadSignature, BadValue
 from keel.spec.model import Spec, capability
-from keel.types import Capability, Endpoint, SigningKey
+from keel.values.record_types import replace
+from keel.values.types import Capability, Endpoint, SigningKey
 
 
 def own_capability(host: Host, spec: Spec) -> Capability:

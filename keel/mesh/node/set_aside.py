@@ -3,8 +3,8 @@
 from collections.abc import Iterator
 from pathlib import Path
 
-from keel.errors import StateCorrupt
 from keel.ports import Host
+from keel.results.errors import StateCorrupt
 
 NOTE = ".note"
 

@@ -9,7 +9,7 @@ from keel.mesh.membership.members import Member, View
 from keel.mesh.membership.records import Admission, Genesis, SelfRecord
 from keel.mesh.membership.roster import Roster
 from keel.mesh.membership.trust_store import TrustStore
-from keel.types import Capability, MeshId, SigningKey
+from keel.values.types import Capability, MeshId, SigningKey
 
 
 class Identity(Struct, frozen=True, kw_only=True):

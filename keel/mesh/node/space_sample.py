@@ -8,8 +8,8 @@ from keel.mesh.membership.announced import LOW_DISK
 from keel.mesh.membership.members import Member, words_of
 from keel.mesh.node import store
 from keel.ports import Host
-from keel.record_types import StateRecord
 from keel.spec.model import DEFAULT_QUOTA_MB
+from keel.values.record_types import StateRecord
 
 
 class Sample(StateRecord, frozen=True, kw_only=True):

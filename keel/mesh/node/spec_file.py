@@ -11,10 +11,9 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from keel.errors import DiskTrouble, SpecError, StateCorrupt
 from keel.mesh.node import net_settings, store
 from keel.ports import Host
-from keel.record_types import replace
+from keel.results.errors import DiskTrouble, SpecError, StateCorrupt
 from keel.spec import model, parse
 from keel.spec.model import (
     MAX_KEEP,
@@ -27,8 +26,9 @@ from keel.spec.model import (
     Spec,
     TcpBound,
 )
-from keel.text_input import UnreadableFile, read_file
-from keel.types import Mode
+from keel.text.text_input import UnreadableFile, read_file
+from keel.values.record_types import replace
+from keel.values.types import Mode
 
 MAX_FILE_BYTES = 1 << 20
 NO_SUCH_FILE = "no such file"

@@ -18,8 +18,7 @@ from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from typing import TypeVar
 
-from keel import codec
-from keel.errors import BadSignature, BadValue, DiskTrouble, Refused, StateCorrupt
+from keel.formats import codec
 from keel.mesh.membership import dsse, key_pairs, members, record_builder, roster, validation
 from keel.mesh.membership.members import Member, View
 from keel.mesh.membership.records import SelfRecord
@@ -28,10 +27,11 @@ from keel.mesh.membership.trust_store import TrustStore
 from keel.mesh.node import data_disk
 from keel.mesh.node.pending_change import PendingChange
 from keel.mesh.node.snapshot import Identity as Identity, KeyRotation as KeyRotation, Node as Node
-from keel.paths import Paths
+from keel.places.paths import Paths
 from keel.ports import Host
-from keel.record_types import replace
-from keel.types import MeshId, Secret, SigningKey, parse_wg_key
+from keel.results.errors import BadSignature, BadValue, DiskTrouble, Refused, StateCorrupt
+from keel.values.record_types import replace
+from keel.values.types import MeshId, Secret, SigningKey, parse_wg_key
 
 T = TypeVar("T")
 

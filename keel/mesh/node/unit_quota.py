@@ -10,9 +10,9 @@ from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
 
+from keel.places.unit_names import ETCD_UNIT
 from keel.ports import Host
 from keel.spec import unit_environment
-from keel.unit_names import ETCD_UNIT
 
 VARIABLE = "ETCD_QUOTA_BACKEND_BYTES"
 

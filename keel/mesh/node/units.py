@@ -2,11 +2,11 @@
 
 from ipaddress import IPv6Address
 
-from keel import unit_names
-from keel.errors import ProcFailed, Refused
 from keel.mesh.node import last_pass
 from keel.mesh.node.unit_states import FAILED, MASKED, OwnUnits, unmask_remedy
+from keel.places import unit_names
 from keel.ports import CHANNEL_PORT, Host, UnitState
+from keel.results.errors import ProcFailed, Refused
 
 
 def install_channel_address(host: Host, address: IPv6Address) -> None:

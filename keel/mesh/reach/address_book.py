@@ -9,8 +9,8 @@ from collections.abc import Mapping
 from keel.mesh.node import store
 from keel.mesh.reach.tolerance import LastPath
 from keel.ports import Host
-from keel.record_types import StateRecord
-from keel.types import Endpoint
+from keel.values.record_types import StateRecord
+from keel.values.types import Endpoint
 
 
 class MemberAddresses(StateRecord, frozen=True, kw_only=True):

@@ -5,7 +5,6 @@ Observed endpoints travel in messages and not in roster records, because they ch
 
 from collections.abc import Collection, Mapping
 
-from keel.errors import Refused
 from keel.mesh.membership import members
 from keel.mesh.membership.members import Member
 from keel.mesh.node import store
@@ -16,8 +15,9 @@ from keel.mesh.reach.current_paths import paths_of_peers
 from keel.mesh.reach.endpoints import is_usable
 from keel.mesh.reach.messages import MemberPath, PathKind, ReachAnswer
 from keel.ports import Host, WgPeerState
-from keel.record_types import replace
-from keel.types import Endpoint, SigningKey
+from keel.results.errors import Refused
+from keel.values.record_types import replace
+from keel.values.types import Endpoint, SigningKey
 
 MAX_REPORTS = 8  # for each member; this keeps the file of a large mesh small
 

@@ -7,8 +7,8 @@ from keel.mesh.node.store import Node
 from keel.mesh.reach import hubs, relay_addresses
 from keel.mesh.reach.messages import MemberPath, PathKind
 from keel.ports import Host, WgDevice, WgPeerState
-from keel.record_types import StateRecord
-from keel.types import Endpoint, SigningKey, WgKey
+from keel.values.record_types import StateRecord
+from keel.values.types import Endpoint, SigningKey, WgKey
 
 
 class Findings(StateRecord, frozen=True, kw_only=True):

@@ -17,7 +17,7 @@ from keel.mesh.reach.usable_endpoints import (
     usable,
 )
 from keel.ports import Host
-from keel.types import Endpoint, SigningKey
+from keel.values.types import Endpoint, SigningKey
 
 
 def direct_endpoints(host: Host, node: Node) -> Mapping[SigningKey, tuple[Endpoint, ...]]:

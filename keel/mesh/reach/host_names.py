@@ -7,14 +7,14 @@ a separate unit, which runs keel.mesh.reach.host_names_lookup.
 
 from collections.abc import Collection, Mapping
 
-from keel.errors import ProcFailed
 from keel.mesh.node import last_pass, resolved_names, store
 from keel.mesh.node.store import Node
 from keel.mesh.reach import address_book
-from keel.outcome import Row
+from keel.places.unit_names import RESOLVE_UNIT
 from keel.ports import Host
+from keel.results.errors import ProcFailed
+from keel.results.outcome import Row
 from keel.spec.model import Spec
-from keel.unit_names import RESOLVE_UNIT
 
 REFRESH_SECONDS = 270.0  # every fifth sync
 

@@ -17,16 +17,16 @@ from ipaddress import IPv6Network
 
 from msgspec import Struct
 
-from keel.errors import DeadlinePassed
 from keel.mesh.node import last_pass, resolved_names, store
 from keel.mesh.node.resolved_names import Lookup, Lookups
 from keel.mesh.reach import host_names
-from keel.outcome import Done
-from keel.parallel import in_parallel
 from keel.ports import Host
-from keel.record_types import replace
+from keel.ports.parallel import in_parallel
+from keel.results.errors import DeadlinePassed
+from keel.results.outcome import Done
 from keel.spec.model import Spec
-from keel.types import Endpoint, split_host_name
+from keel.values.record_types import replace
+from keel.values.types import Endpoint, split_host_name
 
 QUIET_SECONDS = 3.0
 LOOKUP_SECONDS = 20.0  # glibc tries each name server twice, for five seconds each time

@@ -12,7 +12,7 @@ from keel.mesh.node.store import Node
 from keel.mesh.reach import relay_addresses
 from keel.mesh.reach.messages import MemberPath, PathKind
 from keel.ports import Host, WgPeerState
-from keel.types import SigningKey
+from keel.values.types import SigningKey
 
 Paths = Mapping[SigningKey, MemberPath]
 

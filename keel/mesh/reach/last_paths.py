@@ -29,8 +29,8 @@ from keel.mesh.reach.address_book import AddressBook
 from keel.mesh.reach.messages import MemberPath, PathKind
 from keel.mesh.reach.tolerance import LastPath
 from keel.ports import Host
-from keel.record_types import replace
-from keel.types import Endpoint, SigningKey
+from keel.values.record_types import replace
+from keel.values.types import Endpoint, SigningKey
 
 
 def unreachable(

@@ -9,7 +9,7 @@ from enum import StrEnum
 from msgspec import Struct
 
 from keel.mesh.membership.records import check_length
-from keel.types import MAX_HOST_NAMES, Endpoint, SigningKey, split_host_name
+from keel.values.types import MAX_HOST_NAMES, Endpoint, SigningKey, split_host_name
 
 MAX_PATHS = 1024  # A roster keeps no more admissions.
 

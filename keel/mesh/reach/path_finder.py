@@ -18,7 +18,6 @@ import contextlib
 from collections.abc import Iterator, Mapping
 from ipaddress import IPv6Address, IPv6Network, ip_interface
 
-from keel.errors import LockHeld
 from keel.mesh.membership.members import Member
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
@@ -29,8 +28,9 @@ from keel.mesh.reach.endpoints import direct_endpoints
 from keel.mesh.reach.path_policy import Attempt, Candidates, Track
 from keel.mesh.reach.spare_port import SparePort
 from keel.ports import Host, WgBackend, WgDevice, WgPeerState
-from keel.record_types import replace
-from keel.types import Endpoint, WgKey
+from keel.results.errors import LockHeld
+from keel.values.record_types import replace
+from keel.values.types import Endpoint, WgKey
 
 LOCK_WAIT_SECONDS = 0.9  # A longer wait would be logged. The next check tries again.
 

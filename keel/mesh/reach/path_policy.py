@@ -31,8 +31,8 @@ from msgspec import Struct
 
 from keel.mesh.reach.relay_addresses import is_relayed
 from keel.ports import WgPeerState
-from keel.record_types import replace
-from keel.types import Endpoint
+from keel.values.record_types import replace
+from keel.values.types import Endpoint
 
 CHECK_SECONDS = 5.5
 """Longer than the 5 to 5.3 s between two of WireGuard's attempts at a handshake."""

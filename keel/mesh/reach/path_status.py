@@ -12,7 +12,7 @@ from keel.mesh.reach.current_paths import current_paths
 from keel.mesh.reach.messages import AskReach, ReachAnswer
 from keel.mesh.reach.tolerance import Topology
 from keel.ports import Host, Meanwhile, WgDevice
-from keel.types import SigningKey
+from keel.values.types import SigningKey
 
 
 def ask(

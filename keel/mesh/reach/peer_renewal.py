@@ -9,7 +9,7 @@ from ipaddress import IPv4Network
 
 from keel.mesh.membership.members import Member
 from keel.ports import Host, WgPeer, WgPeerState
-from keel.types import Endpoint
+from keel.values.types import Endpoint
 
 
 def renew(host: Host, interface: str, member: Member, peer: WgPeerState, at: Endpoint) -> None:

@@ -11,7 +11,7 @@ from ipaddress import IPv4Address, IPv4Network
 
 from keel.mesh.membership.records import Admission
 from keel.mesh.membership.roster import Roster
-from keel.types import RELAY_NETWORK, Endpoint, SigningKey
+from keel.values.types import RELAY_NETWORK, Endpoint, SigningKey
 
 NUMBER_BITS = 12  # A roster keeps at most 1024 admissions.
 UNUSED_NUMBER = (1 << NUMBER_BITS) - 1

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from keel.mesh.membership.roster import Roster
 from keel.mesh.reach import relay_addresses
 from keel.ports import WgPeerState
-from keel.types import Endpoint, WgKey
+from keel.values.types import Endpoint, WgKey
 
 
 def has_happened(before: Roster, after: Roster) -> bool:

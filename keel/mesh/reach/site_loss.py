@@ -12,13 +12,13 @@ from collections.abc import Iterator, Sequence
 
 from msgspec import Struct
 
-from keel.majority import majority_of
 from keel.mesh.invite.fallback import reachable
+from keel.mesh.membership.majority import majority_of
 from keel.mesh.membership.members import Member, join_names
 from keel.mesh.reach import tolerance
 from keel.mesh.reach.sites import Site
 from keel.mesh.reach.tolerance import Keys, Topology
-from keel.remedy import Place, Remedy, run
+from keel.results.remedy import Place, Remedy, run
 
 NEEDED_SITES = 3  # Of two sites, one always has at least half of the votes.
 

@@ -17,7 +17,7 @@ from msgspec import Struct
 from keel.mesh.invite.fallback import public
 from keel.mesh.membership.members import Member
 from keel.mesh.reach.tolerance import Keys, Topology
-from keel.types import Endpoint, SigningKey
+from keel.values.types import Endpoint, SigningKey
 
 Addresses = Mapping[SigningKey, set[str]]
 

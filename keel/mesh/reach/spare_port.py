@@ -16,14 +16,14 @@ Invariants:
 
 from collections.abc import Collection, Iterable, Mapping
 
-from keel.errors import ProcFailed
 from keel.mesh.invite.fallback import public
 from keel.mesh.membership.members import Member
 from keel.mesh.node.snapshot import Node
 from keel.mesh.reach.endpoints import advertised_endpoints
 from keel.mesh.reach.path_policy import CHECK_SECONDS, Track
 from keel.ports import Host
-from keel.types import Endpoint
+from keel.results.errors import ProcFailed
+from keel.values.types import Endpoint
 
 SILENT_CHECKS = 24  # Most outages end within these two minutes.
 PERIOD_CHECKS = 9  # The search repeats every 2 or 4 checks, so each trial meets other endpoints.

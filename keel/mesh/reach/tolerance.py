@@ -29,8 +29,8 @@ from itertools import combinations
 from msgspec import Struct
 
 from keel.mesh.reach.messages import MemberPath, PathKind
-from keel.record_types import StateRecord
-from keel.types import SigningKey
+from keel.values.record_types import StateRecord
+from keel.values.types import SigningKey
 
 MAX_EXACT_VOTERS = 9  # The cost of the exact search grows exponentially.
 

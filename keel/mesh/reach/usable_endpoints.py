@@ -4,7 +4,7 @@ from collections.abc import Iterable
 
 from keel.mesh.membership.members import Member
 from keel.mesh.node.snapshot import Node
-from keel.types import Endpoint
+from keel.values.types import Endpoint
 
 
 def published_endpoints(node: Node, member: Member) -> tuple[Endpoint, ...]:

@@ -7,7 +7,6 @@ from collections.abc import Iterable
 
 from msgspec import Struct
 
-from keel.errors import Refused, after_change
 from keel.mesh.etcd.cluster import restart
 from keel.mesh.etcd.local import service as local_etcd, start_guard
 from keel.mesh.etcdstate import files
@@ -30,10 +29,11 @@ from keel.mesh.reconcile.diff import Action
 from keel.mesh.reconcile.settings_table import Setting
 from keel.mesh.reconcile.spec_plan import SpecPlan
 from keel.mesh.wireguard import access_checks, commit_confirm, tunnel
-from keel.outcome import Done, Incomplete, Plan, Step
 from keel.ports import Host
-from keel.record_types import replace
+from keel.results.errors import Refused, after_change
+from keel.results.outcome import Done, Incomplete, Plan, Step
 from keel.spec.model import Spec
+from keel.values.record_types import replace
 
 
 class Applied(Struct, frozen=True, kw_only=True):

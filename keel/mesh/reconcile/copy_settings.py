@@ -14,8 +14,7 @@ from collections.abc import Sequence
 
 from msgspec import Struct
 
-from keel import codec
-from keel.errors import Refused, after_change
+from keel.formats import codec
 from keel.mesh.channel import rpc
 from keel.mesh.channel.handler_types import Request
 from keel.mesh.etcdmsg import Ask
@@ -25,12 +24,13 @@ from keel.mesh.node import removed, spec_file, store, units
 from keel.mesh.node.store import Node
 from keel.mesh.reconcile import apply, spec_plan
 from keel.mesh.wireguard import access_checks, commit_confirm
-from keel.outcome import Done, Plan
 from keel.ports import Host
-from keel.record_types import replace
+from keel.results.errors import Refused, after_change
+from keel.results.outcome import Done, Plan
 from keel.spec import parse, sharing
 from keel.spec.model import Network, Spec
 from keel.spec.sharing import Change, Comparison, Offer, Remark
+from keel.values.record_types import replace
 
 
 class Proposal(Struct, frozen=True, kw_only=True):

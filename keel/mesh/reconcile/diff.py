@@ -11,17 +11,17 @@ from ipaddress import IPv6Address
 
 from msgspec import Struct
 
-from keel import codec
+from keel.formats import codec
 from keel.mesh.etcd.local import plan as local_plan
 from keel.mesh.etcdpki.renewalpolicy import CERTIFICATE_SOON
 from keel.mesh.membership import announced
 from keel.mesh.node import pending_change
 from keel.mesh.node.pending_change import Settings, settings_of
-from keel.outcome import Plan, Step
 from keel.ports import CHANNEL_PORT, UnitState, WgDevice
 from keel.ports.wireguard import Bbr
+from keel.results.outcome import Plan, Step
 from keel.spec.model import Spec, Switch, TcpBound
-from keel.types import Capability
+from keel.values.types import Capability
 
 ABSENT = "-"
 UNITS = "units"

@@ -9,8 +9,6 @@ Invariants:
 * The first root comes from a trust root of this node, as it does in a join.
 """
 
-from keel import rule_names
-from keel.errors import Refused, after_change
 from keel.mesh.channel import broadcast, rpc
 from keel.mesh.etcd import ids as etcd_ids
 from keel.mesh.etcd.ca import enrol, health_probe, renew
@@ -21,8 +19,10 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.trust_store import may_ask
 from keel.mesh.monitoring.deciding.etcd_report import Role
 from keel.mesh.node import self_record, store
-from keel.outcome import Waiting
 from keel.ports import Host
+from keel.results import rule_names
+from keel.results.errors import Refused, after_change
+from keel.results.outcome import Waiting
 
 PING_SECONDS = 3.0  # A voter that needs longer is still listed.
 

@@ -1,6 +1,5 @@
 """Merges the records of a roster exchange, whichever member has started that exchange."""
 
-from keel.errors import Refused
 from keel.mesh.channel import rpc
 from keel.mesh.lifecycle import invite_cancellation
 from keel.mesh.membership import roster
@@ -10,8 +9,9 @@ from keel.mesh.node import store
 from keel.mesh.node.store import Node
 from keel.mesh.wireguard import tunnel
 from keel.ports import Host
+from keel.results.errors import Refused
 from keel.spec.model import Spec
-from keel.types import RecordHash, SigningKey
+from keel.values.types import RecordHash, SigningKey
 
 ASK_SECONDS = 5.0  # A dead member delays an invite by this time.
 

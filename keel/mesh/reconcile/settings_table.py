@@ -11,7 +11,6 @@ from enum import StrEnum
 
 from msgspec import Struct
 
-from keel.errors import Refused
 from keel.mesh.etcd.local import in_use, ipv4_loopback, quota, service as local_etcd
 from keel.mesh.etcd.local.in_use import Loaded
 from keel.mesh.etcdstate import Stage
@@ -21,8 +20,9 @@ from keel.mesh.reconcile import diff
 from keel.mesh.reconcile.diff import Action, Difference, NodeView
 from keel.ports import UnitState
 from keel.ports.etcd import EtcdStatus
+from keel.results.errors import Refused
 from keel.spec.model import DEFAULT_ELECTION_MS, DEFAULT_QUOTA_MB, Overlay, Spec, Switch
-from keel.types import LOCALHOST, Mode
+from keel.values.types import LOCALHOST, Mode
 
 QUOTA, ELECTION, LOOPBACK = OF_ETCD = ("etcd.quota_mb", "etcd.election_ms", "etcd.ipv4_loopback")
 INTERFACE = "network.wireguard.interface"

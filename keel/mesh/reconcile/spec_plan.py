@@ -10,7 +10,6 @@ Invariants:
 
 from msgspec import Struct
 
-from keel.errors import KeelError
 from keel.mesh.etcd.local import service as local_etcd, status as local_status
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import words_of
@@ -22,11 +21,12 @@ from keel.mesh.node.store import Node
 from keel.mesh.reconcile import diff, settings_table
 from keel.mesh.reconcile.diff import Difference, NodeView
 from keel.mesh.reconcile.settings_table import Setting
-from keel.outcome import Plan, Step
+from keel.places.unit_names import ENABLED_UNITS, ETCD_UNIT
 from keel.ports import Host
-from keel.record_types import replace
+from keel.results.errors import KeelError
+from keel.results.outcome import Plan, Step
 from keel.spec.model import Spec
-from keel.unit_names import ENABLED_UNITS, ETCD_UNIT
+from keel.values.record_types import replace
 
 RESTART = Step(action="restart", subject=ETCD_UNIT, why="restart etcd with the new settings")
 OTHER_SETTINGS = Difference("etcd.settings", "outdated", "loaded by a restart")

@@ -19,8 +19,6 @@ import contextlib
 from collections.abc import Collection, Iterable, Mapping
 from itertools import cycle
 
-from keel import rule_names
-from keel.errors import KeelError, PeerError, Refused
 from keel.mesh.channel import broadcast, rpc, silence
 from keel.mesh.channel.messages import Answered
 from keel.mesh.etcd.cluster import reset_record
@@ -33,6 +31,8 @@ from keel.mesh.node import catch_up, net_settings, self_record, spec_file, store
 from keel.mesh.reconcile.repair.retry import run_with_repair
 from keel.mesh.wireguard import silent_peers
 from keel.ports import Deadline, Host
+from keel.results import rule_names
+from keel.results.errors import KeelError, PeerError, Refused
 
 ASK_SECONDS = 60.0
 PAUSE_SECONDS = 2.0

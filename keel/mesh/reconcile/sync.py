@@ -12,7 +12,6 @@ from datetime import datetime, timedelta
 
 from msgspec import Struct
 
-from keel.errors import KeelError, PeerError, Refused
 from keel.mesh.channel import broadcast, exchange, rpc
 from keel.mesh.channel.messages import Answered
 from keel.mesh.invite.files import load_invites, load_pending_join
@@ -41,12 +40,13 @@ from keel.mesh.reach import address_updates, host_names, renumbering
 from keel.mesh.reach.endpoints import direct_endpoints
 from keel.mesh.reconcile import received
 from keel.mesh.wireguard import commit_confirm, tunnel, wgconf
-from keel.outcome import Done, Incomplete, Plan, Row
+from keel.places.unit_names import CHANNEL_SOCKET
 from keel.ports import Deadline, Host, WgDevice, WgPeer, WgPeerState
-from keel.record_types import replace
+from keel.results.errors import KeelError, PeerError, Refused
+from keel.results.outcome import Done, Incomplete, Plan, Row
 from keel.spec.model import Spec
-from keel.types import Endpoint, RecordHash
-from keel.unit_names import CHANNEL_SOCKET
+from keel.values.record_types import replace
+from keel.values.types import Endpoint, RecordHash
 
 ROUNDS = 8  # The most exchanges with one member in one pass. Each carries 120 KiB of records.
 ROUNDS_SECONDS = 60.0  # No round begins later, so a slow member cannot use up the unit's time.

@@ -19,8 +19,6 @@ from collections.abc import Callable
 from datetime import timedelta
 from functools import cached_property
 
-from keel import rule_names
-from keel.errors import DeadlinePassed, Internal, KeelError, LockHeld, StateCorrupt
 from keel.mesh import etcdstate
 from keel.mesh.channel import silence
 from keel.mesh.etcd.backup import daily
@@ -48,10 +46,12 @@ from keel.mesh.node.store import Node
 from keel.mesh.node.tend_steps import RunBy, TendStep
 from keel.mesh.reconcile.repair.retry import run_with_repair
 from keel.mesh.recovery import signer_copy
-from keel.outcome import Result, StepResult, done, nothing, waits
+from keel.places.unit_names import ETCD_UNIT, FAST_TIMER
 from keel.ports import Deadline, Host, UnitState
-from keel.record_types import replace
-from keel.unit_names import ETCD_UNIT, FAST_TIMER
+from keel.results import rule_names
+from keel.results.errors import DeadlinePassed, Internal, KeelError, LockHeld, StateCorrupt
+from keel.results.outcome import Result, StepResult, done, nothing, waits
+from keel.values.record_types import replace
 
 STAGES = {
     etcdstate.Stage.IDLE: "this node is not in an etcd cluster yet",

@@ -15,8 +15,6 @@ from enum import StrEnum
 
 from msgspec import Struct
 
-from keel import rule_names
-from keel.errors import KeelError, PeerError, Refused
 from keel.mesh.channel import broadcast, rpc
 from keel.mesh.channel.handler_types import Request
 from keel.mesh.invite import invite_state
@@ -28,8 +26,10 @@ from keel.mesh.node import store
 from keel.mesh.node.catch_up import is_catching_up
 from keel.mesh.node.store import Node
 from keel.ports import Host
-from keel.remedy import Remedy, run
-from keel.types import NodeName, SigningKey
+from keel.results import rule_names
+from keel.results.errors import KeelError, PeerError, Refused
+from keel.results.remedy import Remedy, run
+from keel.values.types import NodeName, SigningKey
 
 CONSENT_SECONDS = 900.0
 MAX_DEAD = 16  # one invite each, and a node has at most 16 open invites

@@ -15,15 +15,15 @@ from contextlib import suppress
 
 from msgspec import Struct
 
-from keel import rule_names
-from keel.errors import PeerError, StateCorrupt
 from keel.mesh.channel import rpc
 from keel.mesh.channel.handler_types import Request
 from keel.mesh.membership.members import Member
 from keel.mesh.membership.records import MAX_RECOVERY_FILE_BYTES, RECOVERY_FILE, FileRef, in_range
 from keel.mesh.node.store import Node
 from keel.ports import Deadline, Host
-from keel.types import RecordHash
+from keel.results import rule_names
+from keel.results.errors import PeerError, StateCorrupt
+from keel.values.types import RecordHash
 
 PIECE_BYTES = 96 << 10  # encoded in base64 twice, a piece still fits in a message of 256 KiB
 FETCH_SECONDS = 60.0  # a slow member must not delay the alerts, which follow this step

@@ -10,15 +10,15 @@ Invariants:
 
 from pathlib import Path
 
-from keel.errors import DiskTrouble, Refused
 from keel.mesh.etcd.backup import encryption
 from keel.mesh.membership.records import Admission, RecoveryKey
 from keel.mesh.node import removed, store
 from keel.mesh.recovery import key as recovery_key
-from keel.outcome import Plan, Planned
 from keel.ports import Host
-from keel.record_types import replace
-from keel.types import Secret
+from keel.results.errors import DiskTrouble, Refused
+from keel.results.outcome import Plan, Planned
+from keel.values.record_types import replace
+from keel.values.types import Secret
 
 _OTHER_FILE = "run `keel mesh create --recovery-key FILE` with the name of a new file"
 

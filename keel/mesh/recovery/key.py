@@ -20,7 +20,6 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from keel.errors import BadSignature, BadValue, Internal, Refused
 from keel.mesh.channel import broadcast
 from keel.mesh.etcd.backup import encryption, key_text
 from keel.mesh.etcdstate.remedies import add_key
@@ -33,8 +32,9 @@ from keel.mesh.node import removed, store
 from keel.mesh.node.store import Node
 from keel.mesh.recovery import files, seed_offer
 from keel.ports import Host
-from keel.remedy import Remedy
-from keel.types import Secret
+from keel.results.errors import BadSignature, BadValue, Internal, Refused
+from keel.results.remedy import Remedy
+from keel.values.types import Secret
 
 _HEADER = "# The recovery key of the keel mesh {mesh}. Keep it outside the mesh.\n"
 _PUBLIC_KEY = re.compile(r"^# public key: (age1\w+)$", re.MULTILINE)

@@ -4,7 +4,6 @@ from collections.abc import Container
 from contextlib import suppress
 from pathlib import Path
 
-from keel.errors import KeelError
 from keel.mesh.channel import broadcast
 from keel.mesh.etcd.rotation import root_copy
 from keel.mesh.etcd.signer import record as signer_record
@@ -15,6 +14,7 @@ from keel.mesh.membership.records import RECOVERY_KEY, SIGNER_COPY, SignerCopy
 from keel.mesh.node import store
 from keel.mesh.recovery import files, key as recovery_key, signer_copy, takeover
 from keel.ports import Deadline, Host, attempts
+from keel.results.errors import KeelError
 
 DISTRIBUTE_SECONDS = 30.0
 COPY_SECONDS = 10.0  # A stolen member must not delay `replace-ca-now` for longer.

@@ -10,7 +10,6 @@ Invariants:
 
 from msgspec import Struct
 
-from keel.errors import PeerError
 from keel.mesh.channel import rpc
 from keel.mesh.channel.handler_types import Request
 from keel.mesh.membership.records import RECOVERY_SEED
@@ -18,6 +17,7 @@ from keel.mesh.node import catch_up, store
 from keel.mesh.node.store import Node
 from keel.mesh.recovery import files
 from keel.ports import Host
+from keel.results.errors import PeerError
 
 MAX_SEED_BYTES = 16 << 10  # encrypted to the largest SSH key, the seed has 3 KiB
 MAX_FILES = 32  # a member normally has two

@@ -14,8 +14,7 @@ from datetime import timedelta
 
 from msgspec import Struct
 
-from keel import codec
-from keel.errors import BadSignature, BadValue, PeerError, Refused
+from keel.formats import codec
 from keel.mesh.etcd.ca.health_probe import capable_others
 from keel.mesh.etcd.rotation import root_copy
 from keel.mesh.etcd.signer import state as signer_state
@@ -29,8 +28,9 @@ from keel.mesh.node import catch_up, store, units
 from keel.mesh.node.store import Node
 from keel.mesh.recovery import files
 from keel.mesh.recovery.key import Unlocked
-from keel.outcome import StepResult, Waiting, done, nothing, waits
 from keel.ports import Host
+from keel.results.errors import BadSignature, BadValue, PeerError, Refused
+from keel.results.outcome import StepResult, Waiting, done, nothing, waits
 
 FAST_RETRY_FOR = timedelta(minutes=10)  # after that, the signer asks every five minutes
 

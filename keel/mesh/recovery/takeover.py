@@ -11,8 +11,6 @@ Invariants:
 
 from contextlib import suppress
 
-from keel import rule_names
-from keel.errors import Refused
 from keel.mesh.channel import broadcast
 from keel.mesh.etcd.ca import health_probe
 from keel.mesh.etcd.signer import export, record as signer_record, succession
@@ -23,7 +21,9 @@ from keel.mesh.node import store
 from keel.mesh.recovery import signer_copy
 from keel.mesh.recovery.key import Unlocked
 from keel.ports import Host
-from keel.remedy import run
+from keel.results import rule_names
+from keel.results.errors import Refused
+from keel.results.remedy import run
 
 
 def check_behind(state: State, again: str, *, may_make_root: bool) -> bool:

@@ -18,7 +18,7 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import Member
 from keel.mesh.membership.records import SignerRecord
 from keel.mesh.replace import other_ways
-from keel.types import SigningKey
+from keel.values.types import SigningKey
 
 
 def last_signer(state: State) -> SigningKey | None:

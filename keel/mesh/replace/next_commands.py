@@ -8,7 +8,7 @@ from keel.mesh.membership import commands, succession
 from keel.mesh.replace import other_ways
 from keel.mesh.replace.successor_first import LostRelay
 from keel.mesh.replace.survey import Order, Survey
-from keel.remedy import Case, Condition, NextCommand, Remedy, run, when
+from keel.results.remedy import Case, Condition, NextCommand, Remedy, run, when
 
 JOIN = "keel mesh join"
 

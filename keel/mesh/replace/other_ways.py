@@ -1,15 +1,13 @@
 """The refusals of `keel mesh replace` that send the operator another way. Pure.
 
-Each names that way as data (keel.remedy). The refusals that `replace` shares with a reset are in
-keel.mesh.etcd.cluster.reset_checks.
+Each names that way as data (keel.results.remedy). The refusals that `replace` shares with a reset
+are in keel.mesh.etcd.cluster.reset_checks.
 """
 
 from collections.abc import Collection, Iterable, Sequence
 
 from msgspec import Struct
 
-from keel import rule_names
-from keel.errors import Refused
 from keel.mesh.etcd.cluster import reset_checks
 from keel.mesh.etcdstate.remedies import EMPTY_CLUSTER, add_key, switch_off, with_key
 from keel.mesh.etcdstate.signer import revive_or_replace
@@ -17,9 +15,11 @@ from keel.mesh.invite.fallback import public
 from keel.mesh.membership import commands, succession
 from keel.mesh.membership.members import Member, View, join_names, list_names
 from keel.mesh.node.snapshot import Node
-from keel.record_types import replace
-from keel.remedy import Case, Place, Remedy, run, when
-from keel.types import SigningKey
+from keel.results import rule_names
+from keel.results.errors import Refused
+from keel.results.remedy import Case, Place, Remedy, run, when
+from keel.values.record_types import replace
+from keel.values.types import SigningKey
 
 
 class Retry(Struct, frozen=True, kw_only=True):

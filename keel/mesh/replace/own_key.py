@@ -11,8 +11,6 @@ Invariants:
 from collections.abc import Callable
 from pathlib import Path
 
-from keel import rule_names
-from keel.errors import Refused
 from keel.mesh.etcd.ca import health_probe
 from keel.mesh.etcd.signer import (
     catch_up,
@@ -30,7 +28,9 @@ from keel.mesh.node.store import Node
 from keel.mesh.recovery import key as recovery_key, takeover
 from keel.mesh.replace import other_ways
 from keel.ports import Host
-from keel.types import Secret
+from keel.results import rule_names
+from keel.results.errors import Refused
+from keel.values.types import Secret
 
 
 def is_lost(host: Host, node: Node) -> bool:

@@ -19,8 +19,6 @@ from contextlib import suppress
 
 from msgspec import Struct, structs
 
-from keel import rule_names
-from keel.errors import DeadlinePassed, Exit, KeelError, Refused, after_change
 from keel.mesh import etcd_hooks
 from keel.mesh.channel import broadcast, silence
 from keel.mesh.etcd.ca import renew
@@ -43,11 +41,13 @@ from keel.mesh.replace.successor_first import LostRelay
 from keel.mesh.replace.survey import Order, Survey
 from keel.mesh.replace.targets import Target
 from keel.mesh.wireguard import commit_confirm, tunnel
-from keel.outcome import Plan, Row, Waiting
 from keel.ports import Deadline, Host, attempts
-from keel.remedy import NextCommand
+from keel.results import rule_names
+from keel.results.errors import DeadlinePassed, Exit, KeelError, Refused, after_change
+from keel.results.outcome import Plan, Row, Waiting
+from keel.results.remedy import NextCommand
 from keel.spec.model import Spec
-from keel.types import SigningKey
+from keel.values.types import SigningKey
 
 SURVEY_SECONDS = 30.0
 """A survey that is older when the operator confirms is repeated."""

@@ -15,11 +15,10 @@ from collections.abc import Collection, Mapping, Sequence
 
 from msgspec import Struct
 
-from keel.errors import Refused
-from keel.majority import is_majority
 from keel.mesh.etcd.cluster import member_removal
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import succession
+from keel.mesh.membership.majority import is_majority
 from keel.mesh.membership.members import Member, join_names, short_list
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
@@ -27,7 +26,8 @@ from keel.mesh.reach import last_paths, reach_exchange
 from keel.mesh.reach.tolerance import LastPath
 from keel.mesh.replace.targets import Target
 from keel.ports import Host
-from keel.types import SigningKey
+from keel.results.errors import Refused
+from keel.values.types import SigningKey
 
 
 class LostRelay(Struct, frozen=True, kw_only=True):

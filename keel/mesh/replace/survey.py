@@ -8,8 +8,6 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from keel import rule_names
-from keel.errors import PeerError, Refused
 from keel.mesh.channel import broadcast, rpc, silence
 from keel.mesh.etcd.ca import health_probe
 from keel.mesh.etcd.cluster import member_removal, reset
@@ -42,9 +40,11 @@ from keel.mesh.replace.successor_first import LostRelay
 from keel.mesh.replace.targets import Target
 from keel.mesh.wireguard import commit_confirm
 from keel.ports import Host, attempts
-from keel.record_types import replace
+from keel.results import rule_names
+from keel.results.errors import PeerError, Refused
 from keel.spec.model import Spec
-from keel.types import SigningKey
+from keel.values.record_types import replace
+from keel.values.types import SigningKey
 
 NEEDS_MORE_MEMBERS = (rule_names.RESET_SILENT, rule_names.REPLACE_TOO_FEW)
 """The refusals that end when the members that are cut off have reconnected."""

@@ -13,7 +13,7 @@ from keel.mesh.invite.invite_state import InviteState, open_successors
 from keel.mesh.membership import members, succession
 from keel.mesh.membership.members import Member
 from keel.mesh.membership.roster import Roster
-from keel.types import NodeName, SigningKey
+from keel.values.types import NodeName, SigningKey
 
 
 class Target(Struct, frozen=True, kw_only=True):

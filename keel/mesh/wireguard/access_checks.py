@@ -3,13 +3,13 @@
 from collections.abc import Iterator, Sequence
 from ipaddress import IPv4Network
 
-from keel.errors import ProcFailed, Refused
 from keel.mesh.node import net_settings, store
 from keel.mesh.wireguard.bridge_survey import LOCAL_KINDS
 from keel.ports import Host
 from keel.ports.links import Link
+from keel.results.errors import ProcFailed, Refused
 from keel.spec.model import Spec
-from keel.types import Endpoint
+from keel.values.types import Endpoint
 
 SHORTEST_PREFIX = 8
 """A wider route is a default route, or a part of one, such as the 0.0.0.0/1 of a VPN."""

@@ -31,7 +31,7 @@ from msgspec import Struct
 
 from keel.ports import CHANNEL_PORT
 from keel.ports.etcd import BRIDGE_PORT, CLIENT_PORT, PEER_PORT
-from keel.types import parse_interface
+from keel.values.types import parse_interface
 
 _BEFORE_MASQUERADE = 90
 """The rules of Docker and podman have priority 100, and would choose the relay address."""

@@ -14,8 +14,7 @@ Invariants:
 import contextlib
 from collections.abc import Callable, Iterator
 
-from keel import codec, rule_names
-from keel.errors import KeelError, ProcFailed, Refused, StateCorrupt, taking_back
+from keel.formats import codec
 from keel.mesh.channel import broadcast, rpc
 from keel.mesh.membership import ipv4_addresses
 from keel.mesh.membership.members import short_list
@@ -24,8 +23,10 @@ from keel.mesh.node import net_settings, pending_change, self_record, store
 from keel.mesh.node.pending_change import Change, PeerRemoval, PendingChange, SettingsChange
 from keel.mesh.node.store import Node
 from keel.mesh.wireguard import tunnel
-from keel.outcome import Done, Incomplete, Plan
 from keel.ports import Deadline, Host
+from keel.results import rule_names
+from keel.results.errors import KeelError, ProcFailed, Refused, StateCorrupt, taking_back
+from keel.results.outcome import Done, Incomplete, Plan
 from keel.spec.model import Spec
 
 UNDO_UNIT = "keel-window.service"

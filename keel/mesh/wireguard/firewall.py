@@ -23,12 +23,12 @@ IPv4 range (F2).
 
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
 
-from keel.errors import Internal
 from keel.mesh.reach import relay_addresses
 from keel.mesh.wireguard.wgconf import RELAYED_PACKET
 from keel.ports import CHANNEL_PORT
 from keel.ports.etcd import PEER_PORT
-from keel.types import RELAY_NETWORK, parse_interface
+from keel.results.errors import Internal
+from keel.values.types import RELAY_NETWORK, parse_interface
 
 DELETE_TABLE = "table inet keel\ndelete table inet keel\n"  # This works even without a table.
 DELETE_RELAY_TABLE = "table netdev keel\ndelete table netdev keel\n"

@@ -13,9 +13,9 @@ from collections.abc import Collection
 from contextlib import suppress
 from ipaddress import IPv6Address
 
-from keel.errors import KeelError
 from keel.ports import Host
 from keel.ports.etcd import PEER_PORT
+from keel.results.errors import KeelError
 
 REFUSE_SECONDS = 20  # etcd reads its data first.
 DELETE_TABLE = "table ip6 keel\ndelete table ip6 keel\n"  # This works even without a table.

@@ -22,7 +22,6 @@ from datetime import datetime
 from functools import partial
 from ipaddress import IPv4Address, IPv4Interface, IPv4Network
 
-from keel.errors import KeelError, ProcFailed
 from keel.mesh.invite.files import load_invites
 from keel.mesh.invite.invite_state import InviteState, claimed_members, open_at
 from keel.mesh.membership import ipv4_addresses
@@ -43,11 +42,12 @@ from keel.mesh.node.store import Node
 from keel.mesh.reach import relay_addresses, renumbering, spare_port
 from keel.mesh.reach.endpoints import direct_endpoints, published_endpoints
 from keel.mesh.wireguard import access_rules, firewall, silent_peers, wgconf
-from keel.outcome import Plan
 from keel.ports import CHANNEL_PORT, Host, WgDevice, WgPeer
-from keel.record_types import replace
+from keel.results.errors import KeelError, ProcFailed
+from keel.results.outcome import Plan
 from keel.spec.model import Spec, Switch, TcpBound
-from keel.types import RecordHash, SigningKey, WgKey
+from keel.values.record_types import replace
+from keel.values.types import RecordHash, SigningKey, WgKey
 
 Invites = tuple[InviteState, ...]
 URGENT = (CRL, REMOVAL, KEY_REMOVAL, RESET, SIGNING, VOTE, BALLOT, RECOVERY_KEY, SIGNER_COPY)

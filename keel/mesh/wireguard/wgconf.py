@@ -16,11 +16,11 @@ from ipaddress import IPV4LENGTH, IPv4Address, IPv4Interface, IPv6Address, IPv6I
 
 from msgspec import Struct
 
-from keel.errors import BadValue
 from keel.ports import WgDevice, WgPeer, WgPeerState
-from keel.record_types import replace
+from keel.results.errors import BadValue
 from keel.spec.model import MAX_MTU, MIN_MTU
-from keel.types import RELAY_NETWORK, Endpoint, WgKey, parse_wg_key
+from keel.values.record_types import replace
+from keel.values.types import RELAY_NETWORK, Endpoint, WgKey, parse_wg_key
 
 FULL_PACKET = MIN_MTU + 80  # The size on the underlay, with the WireGuard, UDP and IPv6 headers.
 RELAYED_PACKET = MAX_MTU + 60  # The size in the tunnel, with the WireGuard, UDP and IPv4 headers.

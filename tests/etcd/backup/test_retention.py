@@ -3,8 +3,8 @@
 from datetime import UTC, datetime, timedelta
 from ipaddress import IPv6Address
 
-from keel.errors import Refused
 from keel.mesh.etcd.backup.retention import ETCD_BYTES, Snapshot, last_turn, make_room, surplus
+from keel.results.errors import Refused
 from keel.spec.model import Backup
 from tests.raises import raises
 

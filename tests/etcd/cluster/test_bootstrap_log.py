@@ -2,7 +2,7 @@
 
 from datetime import timedelta
 
-from keel import codec
+from keel.formats import codec
 from keel.mesh.etcd.cluster.bootstrap_plan import (
     BootstrapView,
     Candidate,
@@ -18,7 +18,7 @@ from keel.mesh.etcdstate.bootstraps import (
     note_given_up,
     note_leader,
 )
-from keel.record_types import replace
+from keel.values.record_types import replace
 from tests.etcdpki.make import MESH, NOW
 from tests.etcdstate.make import F1, F2, NONCE, key, party
 

@@ -27,9 +27,9 @@ from keel.mesh.etcdstate.bootstraps import (
     current_attempt,
     note_given_up,
 )
-from keel.outcome import Waiting
-from keel.record_types import replace
-from keel.types import FormationId, MeshId, Nonce, SigningKey
+from keel.results.outcome import Waiting
+from keel.values.record_types import replace
+from keel.values.types import FormationId, MeshId, Nonce, SigningKey
 
 NOW = datetime(2026, 1, 2, 3, 4, 5, tzinfo=UTC)
 MESH = MeshId("00112233445566778899aabbccddeeff")

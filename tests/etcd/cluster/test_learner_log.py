@@ -8,9 +8,9 @@ from keel.mesh.etcd.cluster.learner_plan import ScaleView
 from keel.mesh.etcd.cluster.quorum_policy import ClusterMember
 from keel.mesh.etcdstate import Queue, Queued, Wanted
 from keel.mesh.etcdstate.learnerlog import EtcdHealth, LearnerLog, PendingLearner
-from keel.outcome import Waiting
-from keel.record_types import replace
-from keel.types import EtcdMemberId
+from keel.results.outcome import Waiting
+from keel.values.record_types import replace
+from keel.values.types import EtcdMemberId
 from tests.cases import cases
 from tests.etcdpki.make import NOW
 from tests.etcdstate.make import address, key, party

@@ -16,9 +16,9 @@ from keel.mesh.etcd.cluster.learner_plan import (
 from keel.mesh.etcd.cluster.quorum_policy import ClusterMember
 from keel.mesh.etcdstate.bootstraps import BootstrapMember
 from keel.mesh.etcdstate.learnerlog import EtcdHealth, LearnerLog, PendingLearner
-from keel.outcome import Waiting
-from keel.record_types import replace
-from keel.types import EtcdMemberId, SigningKey
+from keel.results.outcome import Waiting
+from keel.values.record_types import replace
+from keel.values.types import EtcdMemberId, SigningKey
 from tests.cases import cases
 
 NOW = datetime(2026, 1, 2, 3, 4, 5, tzinfo=UTC)

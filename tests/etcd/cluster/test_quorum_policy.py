@@ -4,7 +4,6 @@ from ipaddress import IPv6Address
 
 import pytest
 
-from keel.errors import Exit, Refused
 from keel.mesh.etcd.cluster.quorum_policy import (
     ClusterMember,
     Override,
@@ -16,8 +15,9 @@ from keel.mesh.etcd.cluster.quorum_policy import (
     warnings,
 )
 from keel.mesh.etcdstate.learnerlog import EtcdHealth
-from keel.record_types import replace
-from keel.types import EtcdMemberId
+from keel.results.errors import Exit, Refused
+from keel.values.record_types import replace
+from keel.values.types import EtcdMemberId
 from tests.cases import cases
 
 ID = EtcdMemberId(1)

@@ -1,12 +1,12 @@
 """Which members count for `keel mesh etcd form`, and which do not."""
 
-from keel.errors import Refused
 from keel.mesh.etcd.form.form_plan import Action, FormView, Peer, decide
 from keel.mesh.etcdmsg import ProbeAnswer
 from keel.mesh.etcdpki.certs import Serial
 from keel.mesh.etcdstate import Stage
-from keel.record_types import replace
-from keel.types import Capability, Fingerprint
+from keel.results.errors import Refused
+from keel.values.record_types import replace
+from keel.values.types import Capability, Fingerprint
 from tests.cases import cases
 from tests.etcdpki.make import NOW
 from tests.etcdstate.make import address, key

@@ -5,13 +5,13 @@ from ipaddress import IPv6Address
 
 import pytest
 
-from keel.errors import Refused
 from keel.mesh.etcd.form.form_plan import FormView, Peer, decide
 from keel.mesh.etcdmsg import ProbeAnswer
 from keel.mesh.etcdpki.certs import Serial
 from keel.mesh.etcdstate import Stage
-from keel.record_types import replace
-from keel.types import Capability, Fingerprint, FormationId, SigningKey
+from keel.results.errors import Refused
+from keel.values.record_types import replace
+from keel.values.types import Capability, Fingerprint, FormationId, SigningKey
 from tests.raises import raises
 
 NOW = datetime(2026, 1, 2, 3, 4, 5, tzinfo=UTC)

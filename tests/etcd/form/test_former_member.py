@@ -3,7 +3,7 @@
 from keel.mesh.etcd.form.form_plan import FormView, Peer, decide
 from keel.mesh.etcdmsg import ProbeAnswer
 from keel.mesh.etcdstate import Stage
-from keel.types import Capability
+from keel.values.types import Capability
 from tests.etcdstate.make import F1, address
 from tests.factories_mesh import key
 

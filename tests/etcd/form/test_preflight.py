@@ -7,8 +7,8 @@ import pytest
 from keel.mesh.etcd.form.preflight import Examined, Verdict, checks
 from keel.mesh.etcdmsg.formmessages import Link, Measure, Measured
 from keel.ports.local_etcd import ForeignEtcd
-from keel.record_types import replace
-from keel.types import Capability, Mode
+from keel.values.record_types import replace
+from keel.values.types import Capability, Mode
 
 A, B = IPv6Address("fd00::a"), IPv6Address("fd00::b")
 GOOD = Measured(

@@ -3,8 +3,8 @@
 from keel.mesh.etcd.form.preflight import Examined, Verdict, checks
 from keel.mesh.etcdmsg.formmessages import Link, Measured
 from keel.ports.local_etcd import ForeignEtcd
-from keel.record_types import replace
-from keel.types import Capability, Mode
+from keel.values.record_types import replace
+from keel.values.types import Capability, Mode
 from tests.cases import cases
 from tests.etcdstate.make import address
 

@@ -4,11 +4,11 @@ import json
 from dataclasses import dataclass, field
 from ipaddress import IPv6Address, IPv6Network
 
-from keel import codec
+from keel.formats import codec
 from keel.mesh.etcd.ids import peer_url
 from keel.mesh.etcd.local.start_guard import PeerReport
 from keel.mesh.etcdstate import Marker
-from keel.types import Secret
+from keel.values.types import Secret
 from tests.etcdpki import make as pki
 from tests.etcdstate import make
 from tests.etcdstate.make import F1

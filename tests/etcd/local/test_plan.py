@@ -5,11 +5,11 @@ from collections.abc import Callable
 
 import pytest
 
-from keel.errors import Refused
 from keel.mesh.etcd.local.plan import Action, MemberView, Unit, decide
 from keel.mesh.etcdstate import Cluster, Marker, RecordState, Stage, mark_formed
 from keel.ports.local_etcd import DataState, StrayMember
-from keel.record_types import replace
+from keel.results.errors import Refused
+from keel.values.record_types import replace
 from tests.etcd.local.plan_kit import LED
 from tests.etcdpki.make import NOW
 from tests.etcdstate import make

@@ -3,9 +3,9 @@
 from keel.mesh.etcd.local import plan
 from keel.mesh.etcd.local.plan import Action, MemberView, Unit, decide
 from keel.mesh.etcdstate import Marker, Stage
-from keel.outcome import Plan
 from keel.ports.local_etcd import DataState, StrayMember
-from keel.record_types import replace
+from keel.results.outcome import Plan
+from keel.values.record_types import replace
 from tests.cases import cases
 from tests.etcd.local.plan_kit import LED
 from tests.etcdpki.make import NOW

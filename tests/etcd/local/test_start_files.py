@@ -4,12 +4,12 @@ import json
 
 import pytest
 
-from keel.errors import Refused
 from keel.mesh.etcd.local.start_guard import guard, restart_due, was_guarded
 from keel.mesh.etcdstate import RecordState, Stage
-from keel.record_types import replace
-from keel.types import Fingerprint
-from keel.unit_names import ETCD_UNIT
+from keel.places.unit_names import ETCD_UNIT
+from keel.results.errors import Refused
+from keel.values.record_types import replace
+from keel.values.types import Fingerprint
 from tests.cases import cases
 from tests.etcd.local.start_guard_kit import Answers, at_its_address, install, marker_of, with_data
 from tests.etcdstate import make

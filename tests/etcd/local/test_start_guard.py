@@ -7,8 +7,7 @@ from typing import cast
 
 import pytest
 
-from keel import codec
-from keel.errors import EtcdError, Refused, StateCorrupt
+from keel.formats import codec
 from keel.mesh.etcd.ids import client_url, peer_url
 from keel.mesh.etcd.local.start_guard import (
     guard,
@@ -18,10 +17,11 @@ from keel.mesh.etcd.local.start_guard import (
     was_guarded,
 )
 from keel.mesh.etcdstate import Lived, RecordState, Stage
+from keel.places.unit_names import ETCD_UNIT
 from keel.ports import UnitRuns
 from keel.ports.etcd import EtcdApi, EtcdMember
-from keel.record_types import replace
-from keel.unit_names import ETCD_UNIT
+from keel.results.errors import EtcdError, Refused, StateCorrupt
+from keel.values.record_types import replace
 from tests.etcd.local.plan_kit import LED
 from tests.etcd.local.start_guard_kit import (
     ENV,

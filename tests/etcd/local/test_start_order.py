@@ -4,7 +4,6 @@ import random
 
 import pytest
 
-from keel.majority import is_majority
 from keel.mesh.etcd.local.start_order import (
     TURN_SECONDS,
     AskLogEnd,
@@ -14,6 +13,7 @@ from keel.mesh.etcd.local.start_order import (
     find_earlier,
     queued,
 )
+from keel.mesh.membership.majority import is_majority
 
 SEEDS = range(60)
 COMMIT = 100

@@ -4,12 +4,12 @@ from datetime import timedelta
 
 import pytest
 
-from keel.errors import Refused
 from keel.mesh.etcd.local.start_policy import StartView, judge_start
 from keel.mesh.etcdpki import parse_credential
 from keel.mesh.etcdstate import Marker, RecordState, Stage
 from keel.ports.local_etcd import DataState
-from keel.record_types import replace
+from keel.results.errors import Refused
+from keel.values.record_types import replace
 from tests.etcdpki import make as pki
 from tests.etcdpki.make import NOW
 from tests.etcdstate import make

@@ -4,7 +4,7 @@ import pytest
 
 from keel.mesh.etcd.rotation import progress
 from keel.mesh.etcd.rotation.phases import MemberProgress, RotationPhase, RotationStatus
-from keel.outcome import Waiting
+from keel.results.outcome import Waiting
 
 
 def waits(names):

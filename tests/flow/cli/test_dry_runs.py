@@ -9,17 +9,17 @@ from typing import Any
 
 import pytest
 
-from keel import codec
+from keel.formats import codec
 from keel.mesh.invite.files import load_invites
 from keel.mesh.invite.token import encode_token
 from keel.mesh.membership.trust_store import with_block
 from keel.mesh.monitoring.alerting import alert_records, notify
 from keel.mesh.monitoring.problems.problem import Severity
 from keel.mesh.node import store
+from keel.places.unit_names import CHANNEL_SOCKET
 from keel.ports import WgPeer
-from keel.record_types import replace
-from keel.types import SigningKey, WgKey
-from keel.unit_names import CHANNEL_SOCKET
+from keel.values.record_types import replace
+from keel.values.types import SigningKey, WgKey
 from tests.cases import cases
 from tests.cli.manual_kit import VERBS
 from tests.flow.arranged import given

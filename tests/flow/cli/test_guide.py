@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from keel.errors import Exit
+from keel.results.errors import Exit
 from netns.steps import manual
 from tests.flow.commands import document, typed
 from tests.flow.etcd.backup.copies_kit import far_from

@@ -5,11 +5,11 @@ import errno
 import pytest
 
 from keel.cli import sync as cli_sync
-from keel.errors import StateCorrupt
 from keel.mesh import etcd
 from keel.mesh.etcdstate import files
 from keel.mesh.membership.members import short_list
 from keel.mesh.node import store
+from keel.results.errors import StateCorrupt
 from tests.flow.commands import typed
 from tests.flow.held import status_json, warned
 from tests.flow.monitoring.status_kit import formed

@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from keel.errors import Exit
+from keel.results.errors import Exit
 from netns.steps import manual
 from tests.flow.commands import document, typed
 from tests.flow.monitoring.status_kit import formed

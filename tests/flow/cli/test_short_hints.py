@@ -8,7 +8,7 @@ from keel.cli.log import FORMER_MEMBERS
 from keel.cli.status import collect_status
 from keel.mesh.etcd.local.quota_policy import how_to_raise
 from keel.mesh.monitoring.deciding import stories
-from keel.unit_names import ETCD_UNIT
+from keel.places.unit_names import ETCD_UNIT
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed
 from tests.flow.monitoring.agreement_kit import assert_one_story

@@ -17,11 +17,11 @@ import pytest
 
 from keel.cli.command_tree import TREE
 from keel.entrypoints.command import main
-from keel.errors import Exit
 from keel.mesh.invite.token import encode_token
-from keel.record_types import replace
+from keel.results.errors import Exit
 from keel.system.console import StderrConsole
-from keel.types import LOCALHOST
+from keel.values.record_types import replace
+from keel.values.types import LOCALHOST
 from tests.cases import cases
 from tests.cli.manual_kit import VERBS
 from tests.cli.typed import Typed, streams

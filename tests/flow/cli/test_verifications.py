@@ -3,7 +3,7 @@
 import pytest
 
 from keel.mesh.node import spec_file
-from keel.unit_names import ALERT_UNIT, BACKUP_UNIT
+from keel.places.unit_names import ALERT_UNIT, BACKUP_UNIT
 from tests.earlier_release import make_sealing_key
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed

@@ -7,7 +7,7 @@ from ipaddress import IPv4Network, ip_network
 
 import pytest
 
-from keel.record_types import replace
+from keel.values.record_types import replace
 from tests.flow.arranged import given
 from tests.flow.doctor.doctor_kit import diagnosis
 from tests.flow.doctor.test_firewall import OPAQUE, result, ruleset

@@ -5,8 +5,8 @@ from ipaddress import IPv6Address
 
 import pytest
 
+from keel.places.unit_names import ETCD_UNIT, SYNC_TIMER
 from keel.ports import Completed
-from keel.unit_names import ETCD_UNIT, SYNC_TIMER
 from tests.flow.arranged import given
 from tests.flow.cli.dry_runs_kit import disks
 from tests.flow.commands import document, typed

@@ -4,7 +4,6 @@ from datetime import timedelta
 
 import pytest
 
-from keel.errors import EtcdError, PeerError, Refused
 from keel.mesh.etcd.ca import stale_signer
 from keel.mesh.etcd.cluster import bootstrap, member_place, restart
 from keel.mesh.etcd.local import data_hash, quota
@@ -16,9 +15,10 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import PORT_CERTIFICATE, QUOTA
 from keel.mesh.node import store
 from keel.mesh.recovery import files as recovery_files
-from keel.outcome import Result
 from keel.ports.etcd import Transfers
-from keel.record_types import replace
+from keel.results.errors import EtcdError, PeerError, Refused
+from keel.results.outcome import Result
+from keel.values.record_types import replace
 from tests.fakes.etcd import UNIT
 from tests.flow.arranged import arranged, given
 from tests.flow.commands import document

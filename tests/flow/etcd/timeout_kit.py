@@ -3,9 +3,9 @@
 import math
 from functools import partial
 
-from keel.errors import EtcdError
 from keel.mesh.etcd.errors import GrpcCode
-from keel.types import LOCALHOST
+from keel.results.errors import EtcdError
+from keel.values.types import LOCALHOST
 
 
 def time_out(world, name, *methods, at, count=math.inf):

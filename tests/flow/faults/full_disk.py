@@ -13,12 +13,12 @@ from dataclasses import dataclass, field
 from enum import Enum
 from pathlib import Path
 
-from keel.errors import DiskTrouble
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.files import load_invites, load_pending_join
 from keel.mesh.node import store
 from keel.ports import Host
+from keel.results.errors import DiskTrouble
 from tests.fakes.disk import Primitive
 from tests.fakes.effects import Crash
 from tests.fakes.host import VOLATILE, FakeNode

@@ -18,7 +18,7 @@ from enum import Enum
 from pathlib import Path
 from typing import NamedTuple, TypeVar
 
-from keel.errors import KeelError
+from keel.results.errors import KeelError
 from tests.fakes.disk import DiskModel, Unsynced
 from tests.fakes.effects import Crash, CrashPoint, Effects, crash_points
 from tests.fakes.host import VOLATILE, FakeNode

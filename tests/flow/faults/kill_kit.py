@@ -16,8 +16,8 @@ from keel.mesh.membership.addressing import address_of
 from keel.mesh.membership.key_pairs import signing_pair
 from keel.mesh.membership.records import Admission
 from keel.mesh.node import store
-from keel.types import LOCALHOST, Secret
-from keel.unit_names import MESH_UNIT
+from keel.places.unit_names import MESH_UNIT
+from keel.values.types import LOCALHOST, Secret
 from tests.fakes.etcd import UNIT
 from tests.flow.arranged import arranged
 from tests.flow.faults import (

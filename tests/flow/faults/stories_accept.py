@@ -2,9 +2,9 @@
 
 from contextlib import suppress
 
-from keel.errors import PeerError
 from keel.mesh.lifecycle import accept as accept_flow
-from keel.types import Endpoint
+from keel.results.errors import PeerError
+from keel.values.types import Endpoint
 from tests.flow.faults.kill import Story
 from tests.flow.lifecycle import accept_kit
 from tests.flow.world import World

@@ -1,7 +1,7 @@
 """The kill story for `keel mesh sync --at`."""
 
 from keel.mesh.reconcile import sync
-from keel.types import Endpoint
+from keel.values.types import Endpoint
 from tests.flow.faults.kill import Story
 from tests.flow.network.paths_kit import NEW_ENDPOINT, all_have_moved, connected
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from keel.cli.etcd import reset as cli_reset
 from keel.mesh.etcdstate import Reset, Stage, files
-from keel.types import LOCALHOST
+from keel.values.types import LOCALHOST
 from tests.fakes.etcd import Process
 from tests.flow.arranged import arranged
 from tests.flow.faults.kill import Story, tolerate

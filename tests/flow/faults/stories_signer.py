@@ -7,7 +7,7 @@ from keel.mesh.etcdpki import certs
 from keel.mesh.etcdpki.ledger import Event
 from keel.mesh.etcdstate import files, signer
 from keel.mesh.etcdstate.state import State
-from keel.types import Secret
+from keel.values.types import Secret
 from tests.earlier_release import vote_out
 from tests.flow.arranged import arranged
 from tests.flow.faults.kill import Story, tolerate

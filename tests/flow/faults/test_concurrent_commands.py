@@ -11,13 +11,13 @@ from collections.abc import Callable
 
 import pytest
 
-from keel.errors import KeelError, Refused
 from keel.mesh.etcd.cluster import member_place
 from keel.mesh.etcd.local import status as local_status
 from keel.mesh.etcdstate import files
 from keel.mesh.monitoring.alerting import notify
 from keel.mesh.node import store
 from keel.mesh.reconcile import apply
+from keel.results.errors import KeelError, Refused
 from tests.fakes.etcd import UNIT
 from tests.flow.arranged import arranged
 from tests.flow.faults.kill import forked, tolerate

@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from keel.errors import DiskTrouble, LockHeld
 from keel.mesh.etcdstate.state import State
 from keel.mesh.monitoring.observing.status import collect
-from keel.outcome import Done, Result
-from keel.unit_names import ALERT_UNIT
+from keel.places.unit_names import ALERT_UNIT
+from keel.results.errors import DiskTrouble, LockHeld
+from keel.results.outcome import Done, Result
 from tests.fakes.host import VOLATILE
 from tests.flow.faults.full_disk import GROWS, Refusing, Trouble, refuse_everywhere
 from tests.flow.faults.kill_kit import STORIES

@@ -5,7 +5,6 @@ import json
 import pytest
 
 from keel.cli import status
-from keel.errors import PeerError, Refused
 from keel.mesh.etcd.ca import enrol, signing, stale_signer
 from keel.mesh.etcd.ca.health_probe import probe_capable
 from keel.mesh.etcd.ca.signing import MAX_UNEXPIRED
@@ -20,8 +19,9 @@ from keel.mesh.membership import dsse, members
 from keel.mesh.membership.records import HOLDER, Generation, SignerRecord
 from keel.mesh.node import store
 from keel.mesh.reconcile.start_query import ask_members
-from keel.record_types import replace
-from keel.types import EtcdMemberId, Fingerprint, Secret
+from keel.results.errors import PeerError, Refused
+from keel.values.record_types import replace
+from keel.values.types import EtcdMemberId, Fingerprint, Secret
 from tests.flow import growing
 from tests.flow.answers import lies
 from tests.flow.etcd.ca.revoke_kit import revoke

@@ -7,9 +7,8 @@ from ipaddress import IPv4Address
 
 import pytest
 
-from keel import codec
 from keel.cli import status
-from keel.errors import PeerError, Refused
+from keel.formats import codec
 from keel.mesh.channel import exchange, messages, rpc
 from keel.mesh.channel.exchange import JOIN_PATH, RosterAnswer, RosterRequest
 from keel.mesh.channel.messages import Message, Reply
@@ -21,8 +20,9 @@ from keel.mesh.membership import dsse, members, roster
 from keel.mesh.membership.trust_store import with_block
 from keel.mesh.node import store
 from keel.mesh.reach.relay_addresses import is_relayed
-from keel.rule_names import JOIN_KEY_REMOVED
-from keel.types import Endpoint
+from keel.results.errors import PeerError, Refused
+from keel.results.rule_names import JOIN_KEY_REMOVED
+from keel.values.types import Endpoint
 from tests.flow.arranged import given
 from tests.flow.held import says, status_json
 from tests.flow.network.pending_change_kit import three_members

@@ -18,10 +18,10 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.files import load_invites
 from keel.mesh.invite.invite_state import InvitePhase
 from keel.mesh.node import store
-from keel.paths import Paths
-from keel.record_types import replace
+from keel.places.paths import Paths
 from keel.system.files import DurableFiles
-from keel.types import Secret
+from keel.values.record_types import replace
+from keel.values.types import Secret
 from tests.fakes.disk import DiskModel, Unsynced, power_cuts
 from tests.flow.faults.kill import tolerate
 from tests.flow.faults.kill_kit import STORIES

@@ -4,16 +4,16 @@ import json
 
 import pytest
 
-from keel.errors import DeadlinePassed, EtcdError, LockHeld, PeerError, ProcFailed
 from keel.mesh.channel.exchange import ETCD_PATH, JOIN_PATH
 from keel.mesh.etcdstate import Failure
 from keel.mesh.monitoring.alerting import alert_records, alert_state, notices
 from keel.mesh.monitoring.problems.catalog import of_failure
 from keel.mesh.monitoring.problems.problem import HOLD
 from keel.mesh.reconcile import tend
-from keel.outcome import Result
-from keel.record_types import replace
-from keel.unit_names import FAST_TIMER
+from keel.places.unit_names import FAST_TIMER
+from keel.results.errors import DeadlinePassed, EtcdError, LockHeld, PeerError, ProcFailed
+from keel.results.outcome import Result
+from keel.values.record_types import replace
 from tests.fakes.clock import START
 from tests.flow.arranged import given
 from tests.flow.monitoring.alerting_kit import HOOK, two_with_alert_channels

@@ -5,7 +5,7 @@ from ipaddress import ip_interface, ip_network
 
 from keel.ports import WgBackend, WgDevice, WgPeerState
 from keel.ports.links import Link
-from keel.types import Secret
+from keel.values.types import Secret
 from tests.fakes.wireguard import public_of
 from tests.flow.arranged import arranged
 from tests.flow.world import World

@@ -4,7 +4,7 @@ import base64
 
 from keel.mesh.lifecycle import rekey
 from keel.mesh.membership.key_pairs import wg_pair
-from keel.types import Secret
+from keel.values.types import Secret
 from tests.flow.arranged import arranged
 from tests.flow.world import World
 

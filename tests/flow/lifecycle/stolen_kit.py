@@ -1,8 +1,8 @@
 """Meshes with a stolen member that keeps running, and an operator who types what keel prints."""
 
-from keel.errors import EtcdError
 from keel.mesh.etcdstate.state import State
-from keel.types import LOCALHOST
+from keel.results.errors import EtcdError
+from keel.values.types import LOCALHOST
 from tests.flow.arranged import arranged
 from tests.flow.commands import document
 from tests.flow.replace.relay_kit import (

@@ -6,15 +6,15 @@ from ipaddress import IPv4Address
 
 import pytest
 
-from keel.errors import Exit, PeerError
 from keel.mesh import etcd_hooks
 from keel.mesh.invite.files import load_invite, save_invite
 from keel.mesh.invite.invite_state import InvitePhase
 from keel.mesh.invite.token import parse_token
 from keel.mesh.lifecycle import joiner
 from keel.mesh.wireguard import tunnel
-from keel.record_types import replace
-from keel.types import Endpoint
+from keel.results.errors import Exit, PeerError
+from keel.values.record_types import replace
+from keel.values.types import Endpoint
 from tests.cases import cases
 from tests.flow.arranged import given
 from tests.flow.cli.dry_runs_kit import disks

@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 import keel
-from keel.errors import Exit, ProcFailed
-from keel.types import Endpoint
+from keel.results.errors import Exit, ProcFailed
+from keel.values.types import Endpoint
 from tests.cases import cases
 from tests.flow.arranged import arranged, given
 from tests.flow.cli.dry_runs_kit import disks

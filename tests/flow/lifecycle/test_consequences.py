@@ -4,7 +4,7 @@ import pytest
 
 from keel.mesh.etcd.backup import snapshots
 from keel.mesh.node import store
-from keel.types import LOCALHOST
+from keel.values.types import LOCALHOST
 from tests.cli.typed import Typed, piped, streams
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed

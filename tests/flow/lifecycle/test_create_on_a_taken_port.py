@@ -1,8 +1,8 @@
 """`keel mesh create` fails if its UDP port is in use, and works after the spec names a free one."""
 
-from keel.errors import Exit
 from keel.mesh.invite.token import parse_token
 from keel.mesh.node import store
+from keel.results.errors import Exit
 from tests.flow.commands import typed
 
 

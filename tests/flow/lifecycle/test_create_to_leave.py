@@ -4,14 +4,14 @@ import pytest
 
 from keel.cli import mesh as cli_mesh
 from keel.cli.command_types import Report
-from keel.errors import PeerError
 from keel.mesh.channel import rpc
 from keel.mesh.etcdmsg import PROBE, Probe, ProbeAnswer
 from keel.mesh.etcdstate import files
 from keel.mesh.lifecycle import create
 from keel.mesh.node.store import others
-from keel.types import Endpoint
-from keel.unit_names import CHANNEL_SOCKET, FAST_TIMER, TEND_UNIT
+from keel.places.unit_names import CHANNEL_SOCKET, FAST_TIMER, TEND_UNIT
+from keel.results.errors import PeerError
+from keel.values.types import Endpoint
 
 
 @pytest.mark.parametrize(

@@ -2,8 +2,8 @@
 
 import pytest
 
-from keel.errors import PeerError, Refused
 from keel.mesh.node import store
+from keel.results.errors import PeerError, Refused
 from tests.flow.arranged import arranged, given
 from tests.flow.world import World
 from tests.raises import raises

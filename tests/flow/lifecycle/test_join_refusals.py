@@ -5,8 +5,6 @@ from types import SimpleNamespace
 
 import pytest
 
-from keel import record_types
-from keel.errors import Exit, KeelError, PeerError, Refused
 from keel.mesh.invite.files import load_invites
 from keel.mesh.invite.invite_state import InvitePhase
 from keel.mesh.invite.messages import EtcdPart, JoinRequest, seal_request
@@ -15,8 +13,10 @@ from keel.mesh.lifecycle import create, invite_cancellation, inviter, joiner
 from keel.mesh.membership.key_pairs import signing_pair
 from keel.mesh.node import store
 from keel.mesh.wireguard import tunnel
-from keel.record_types import replace
-from keel.types import Capability, Endpoint, NodeName, Nonce, Secret
+from keel.results.errors import Exit, KeelError, PeerError, Refused
+from keel.values import record_types
+from keel.values.record_types import replace
+from keel.values.types import Capability, Endpoint, NodeName, Nonce, Secret
 from tests.cases import cases
 from tests.fakes.wireguard import public_of
 from tests.flow.arranged import arranged, given

@@ -5,8 +5,8 @@ import pytest
 from keel.mesh import etcd_hooks
 from keel.mesh.invite.token import EtcdHint
 from keel.mesh.lifecycle import join_report
-from keel.outcome import Waiting, waits
-from keel.record_types import replace
+from keel.results.outcome import Waiting, waits
+from keel.values.record_types import replace
 from tests.flow.commands import typed
 
 STARTS_LATER = "etcd starts when the mesh has three members that can run etcd."

@@ -2,7 +2,6 @@
 
 from datetime import timedelta
 
-from keel.errors import PeerError, Refused
 from keel.mesh.channel import messages
 from keel.mesh.channel.exchange import HELLO_PATH, JOIN_PATH, Hello, HelloAnswer
 from keel.mesh.channel.refusals import UNPROVEN_ANSWER
@@ -12,7 +11,8 @@ from keel.mesh.invite.messages import MAX_REQUEST_BYTES, frame_request, open_ans
 from keel.mesh.invite.token import derive
 from keel.mesh.lifecycle import invite_cancellation, join_confirmation
 from keel.mesh.membership.addressing import address_of, prefix_of
-from keel.record_types import replace
+from keel.results.errors import PeerError, Refused
+from keel.values.record_types import replace
 from tests import channelkit
 from tests.cases import cases
 from tests.channelkit import JOINER, OTHER

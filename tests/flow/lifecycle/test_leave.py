@@ -4,13 +4,13 @@ from pathlib import Path
 
 import pytest
 
-from keel.errors import LockHeld, Refused
 from keel.mesh.etcd.cluster.quorum_policy import Override
 from keel.mesh.etcd.local import status as local_status
 from keel.mesh.lifecycle import leave
 from keel.mesh.node import store
 from keel.mesh.wireguard.firewall import DELETE_TABLE
-from keel.unit_names import CHANNEL_SOCKET, FAST_TIMER, MESH_UNIT, PASSES, PULLED_IN, TIMERS
+from keel.places.unit_names import CHANNEL_SOCKET, FAST_TIMER, MESH_UNIT, PASSES, PULLED_IN, TIMERS
+from keel.results.errors import LockHeld, Refused
 from tests.flow.growing import three_in_a_cluster
 from tests.flow.network.pending_change_kit import mesh_of
 from tests.raises import raises

@@ -5,9 +5,9 @@ When both have finished, the node must be in no mesh.
 
 import pytest
 
-from keel.errors import KeelError, LockHeld
 from keel.mesh.node import store
-from keel.unit_names import ETCD_UNIT
+from keel.places.unit_names import ETCD_UNIT
+from keel.results.errors import KeelError, LockHeld
 from tests.flow.arranged import arranged
 from tests.flow.growing import voters
 from tests.flow.world import World

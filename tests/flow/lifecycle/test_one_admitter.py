@@ -4,10 +4,10 @@ import shutil
 
 import pytest
 
-from keel.errors import KeelError
 from keel.mesh.channel import broadcast
 from keel.mesh.lifecycle import rekey
 from keel.mesh.membership.records import Admission
+from keel.results.errors import KeelError
 from tests.fakes.effects import Crash
 from tests.flow.arranged import arranged, given
 from tests.flow.commands import document

@@ -4,8 +4,8 @@ import shutil
 
 import pytest
 
-from keel.errors import Refused
 from keel.mesh.etcd.cluster.quorum_policy import Override
+from keel.results.errors import Refused
 from tests.flow.faults.stories_removal import remove
 from tests.flow.growing import four_voters, grow, learners, off, the_cluster, three_voters
 from tests.flow.world import SPEC

@@ -2,14 +2,14 @@
 
 import pytest
 
-from keel.errors import KeelError, PeerError, Refused
 from keel.mesh.channel import broadcast, rpc
 from keel.mesh.etcdmsg import PROBE, Probe, ProbeAnswer
 from keel.mesh.lifecycle import leave, remove, trust
 from keel.mesh.node import catch_up, self_record, store
 from keel.mesh.node.store import others
-from keel.outcome import Done
-from keel.unit_names import TEND_UNIT
+from keel.places.unit_names import TEND_UNIT
+from keel.results.errors import KeelError, PeerError, Refused
+from keel.results.outcome import Done
 from tests.earlier_release import vote_out
 from tests.flow.arranged import arranged, given
 from tests.flow.growing import three_in_a_cluster

@@ -4,10 +4,10 @@ import shutil
 
 import pytest
 
-from keel.errors import KeelError, Refused
 from keel.mesh.invite.files import load_invites
 from keel.mesh.invite.invite_state import InvitePhase
 from keel.mesh.node import catch_up, self_record, store
+from keel.results.errors import KeelError, Refused
 from tests.fakes.effects import Crash
 from tests.flow.arranged import arranged, given
 from tests.flow.growing import three_voters

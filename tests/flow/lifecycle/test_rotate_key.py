@@ -4,15 +4,15 @@ import shutil
 
 import pytest
 
-from keel.errors import DiskTrouble, Exit, PeerError
 from keel.mesh.lifecycle import rekey, rekey_policy
 from keel.mesh.membership.key_pairs import wg_pair
 from keel.mesh.membership.trust_store import with_block
 from keel.mesh.node import store
 from keel.mesh.wireguard import tunnel
-from keel.outcome import Done, Incomplete
-from keel.types import Secret
-from keel.unit_names import SYNC_TIMER
+from keel.places.unit_names import SYNC_TIMER
+from keel.results.errors import DiskTrouble, Exit, PeerError
+from keel.results.outcome import Done, Incomplete
+from keel.values.types import Secret
 from tests.flow.arranged import given
 from tests.flow.cli.dry_runs_kit import disks
 from tests.flow.commands import document, typed

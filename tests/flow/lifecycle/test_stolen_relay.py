@@ -4,7 +4,7 @@ import pytest
 
 from keel.mesh.node import spec_file
 from keel.mesh.replace import replace, survey
-from keel.types import LOCALHOST
+from keel.values.types import LOCALHOST
 from tests.flow.commands import document, typed
 from tests.flow.lifecycle.stolen_kit import (
     assert_recovered,

@@ -1,7 +1,7 @@
 """Which endpoints of its token a join uses."""
 
-from keel.record_types import replace
-from keel.types import Endpoint
+from keel.values.record_types import replace
+from keel.values.types import Endpoint
 
 
 def test_an_endpoint_inside_the_mesh_is_never_given_to_wireguard(world):

@@ -4,12 +4,12 @@ from datetime import timedelta
 
 import pytest
 
-from keel.errors import PeerError
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdpki.ledger import granted_to, live_grant
 from keel.mesh.etcdstate import files
 from keel.mesh.lifecycle import invite_cancellation
-from keel.outcome import Result
+from keel.results.errors import PeerError
+from keel.results.outcome import Result
 from tests.flow.arranged import arranged, given
 from tests.flow.held import crl
 from tests.flow.world import World

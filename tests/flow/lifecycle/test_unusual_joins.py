@@ -4,7 +4,6 @@ from datetime import timedelta
 
 import pytest
 
-from keel.errors import KeelError, LockHeld, PeerError, Refused
 from keel.mesh.invite import messages
 from keel.mesh.invite.files import load_pending_join
 from keel.mesh.invite.invite_state import InvitePhase, derive
@@ -13,9 +12,10 @@ from keel.mesh.lifecycle import invite_cancellation, inviter, joiner
 from keel.mesh.membership.addressing import prefix_of
 from keel.mesh.node import last_pass, store
 from keel.mesh.wireguard import tunnel
-from keel.outcome import Done
 from keel.ports import Deadline
-from keel.record_types import replace
+from keel.results.errors import KeelError, LockHeld, PeerError, Refused
+from keel.results.outcome import Done
+from keel.values.record_types import replace
 from tests.flow.arranged import given
 from tests.flow.commands import typed
 from tests.flow.faults.kill import tolerate

@@ -1,8 +1,8 @@
 """Helpers that test_alerting.py shares with other tests."""
 
-from keel import codec
+from keel.formats import codec
 from keel.mesh.etcdstate import Marker
-from keel.types import FormationId
+from keel.values.types import FormationId
 from tests.flow.arranged import arranged
 from tests.flow.world import World
 

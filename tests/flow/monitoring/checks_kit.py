@@ -2,8 +2,8 @@
 
 from functools import partial
 
+from keel.places.unit_names import CHECKS_UNIT
 from keel.system.processes import Programs
-from keel.unit_names import CHECKS_UNIT
 from tests.flow.commands import typed
 
 

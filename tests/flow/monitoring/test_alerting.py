@@ -5,14 +5,14 @@ import re
 
 import pytest
 
-from keel.errors import ProcFailed
 from keel.mesh.etcdstate import files
 from keel.mesh.monitoring.alerting import alert_watch, notify
 from keel.mesh.monitoring.deciding import status_warnings
 from keel.mesh.monitoring.observing import status
 from keel.mesh.node import last_pass
-from keel.outcome import Done, Result
-from keel.unit_names import ALERT_UNIT
+from keel.places.unit_names import ALERT_UNIT
+from keel.results.errors import ProcFailed
+from keel.results.outcome import Done, Result
 from tests.flow.arranged import given
 from tests.flow.commands import typed
 from tests.flow.growing import the_cluster

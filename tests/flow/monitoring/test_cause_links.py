@@ -4,7 +4,6 @@ from datetime import timedelta
 
 import pytest
 
-from keel.errors import PeerError
 from keel.mesh.monitoring.deciding.causes import CONDITIONS, mark
 from keel.mesh.monitoring.deciding.disk_warnings import OWN_DISK
 from keel.mesh.monitoring.deciding.liveness import Liveness
@@ -13,9 +12,10 @@ from keel.mesh.monitoring.problems.catalog import CATALOG, finding, note, warn
 from keel.mesh.monitoring.problems.codes import Code
 from keel.mesh.monitoring.problems.links import ANY_CODE, When
 from keel.mesh.reach.tolerance import LastPath
-from keel.outcome import Waiting
-from keel.record_types import replace
-from keel.rule_names import ETCD_DATA_MISSING
+from keel.results.errors import PeerError
+from keel.results.outcome import Waiting
+from keel.results.rule_names import ETCD_DATA_MISSING
+from keel.values.record_types import replace
 from tests.flow.monitoring.reports_kit import healthy_voter
 
 

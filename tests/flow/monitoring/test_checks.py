@@ -8,12 +8,12 @@ from functools import partial
 import pytest
 
 from keel.cli.status import collect_status
-from keel.errors import Exit
-from keel.foreign_text import MAX_TEXT
 from keel.mesh.monitoring.observing.check_runner import MAX_SCRIPT_BYTES
 from keel.mesh.monitoring.observing.checks import MAX_CHECKS, OLD_SECONDS
+from keel.places.unit_names import CHECKS_UNIT
 from keel.ports import Completed
-from keel.unit_names import CHECKS_UNIT
+from keel.results.errors import Exit
+from keel.text.foreign_text import MAX_TEXT
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed
 from tests.flow.faults.full_disk import GROWS

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from keel.errors import DiskTrouble, ProcFailed
+from keel.results.errors import DiskTrouble, ProcFailed
 from tests.flow.commands import document, typed
 from tests.flow.growing import three_voters
 from tests.flow.world import World

@@ -10,8 +10,7 @@ from datetime import timedelta
 
 import pytest
 
-from keel.codec import to_json
-from keel.errors import DiskTrouble
+from keel.formats.codec import to_json
 from keel.mesh.doctor.examination import examine
 from keel.mesh.etcdstate import Cluster
 from keel.mesh.etcdstate.state import State
@@ -23,9 +22,10 @@ from keel.mesh.monitoring.deciding.situation import situations
 from keel.mesh.monitoring.observing.status import collect_all
 from keel.mesh.monitoring.problems.problem import Origin
 from keel.mesh.node import last_pass, store
-from keel.record_types import replace
-from keel.remedy import Case, Place
-from keel.unit_names import ETCD_UNIT
+from keel.places.unit_names import ETCD_UNIT
+from keel.results.errors import DiskTrouble
+from keel.results.remedy import Case, Place
+from keel.values.record_types import replace
 from tests.flow.commands import document, typed
 from tests.flow.etcd.cluster import divergence_kit
 from tests.flow.etcd.signer import missed_kit, move_and_replace_kit as signer_kit

@@ -5,8 +5,8 @@ import shutil
 
 import pytest
 
-from keel.errors import ProcFailed
-from keel.unit_names import ETCD_UNIT
+from keel.places.unit_names import ETCD_UNIT
+from keel.results.errors import ProcFailed
 from tests.flow.arranged import given
 from tests.flow.commands import typed
 from tests.flow.etcd.signer import missed_kit, move_and_replace_kit as signer_kit

@@ -2,8 +2,8 @@
 
 import pytest
 
-from keel.errors import Exit
 from keel.mesh.monitoring.observing import heartbeat
+from keel.results.errors import Exit
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed
 from tests.flow.monitoring.alerting_kit import CHANNELS, two_with_alert_channels

@@ -13,8 +13,8 @@ from keel.mesh.monitoring.deciding.local_report import (
 )
 from keel.mesh.monitoring.deciding.local_warnings import RECOVERY_GRACE, warnings
 from keel.mesh.wireguard.bridge_survey import Bridges
-from keel.record_types import replace
 from keel.spec.model import Spec
+from keel.values.record_types import replace
 from tests.cases import cases
 from tests.flow.monitoring.reports_kit import healthy_voter
 

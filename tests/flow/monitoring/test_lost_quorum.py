@@ -7,7 +7,7 @@ import pytest
 
 from keel.mesh.monitoring.alerting.alert_watch import ELECTION_SECONDS
 from keel.mesh.monitoring.problems.codes import Code
-from keel.unit_names import ETCD_UNIT
+from keel.places.unit_names import ETCD_UNIT
 from tests.flow.arranged import given
 from tests.flow.commands import typed
 from tests.flow.monitoring.alerting_kit import CHANNELS, HOOK

@@ -1,6 +1,6 @@
 """apt removes keel-overlay-etcd together with keel, and the operator installs only keel again."""
 
-from keel.unit_names import ETCD_UNIT
+from keel.places.unit_names import ETCD_UNIT
 from tests.flow.arranged import given
 from tests.flow.growing import three_voters
 from tests.flow.held import warned

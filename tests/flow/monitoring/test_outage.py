@@ -5,8 +5,8 @@ import time
 import pytest
 
 from keel.cli.status import collect_status
-from keel.errors import Exit
 from keel.mesh.membership.records import HISTORY
+from keel.results.errors import Exit
 from tests.flow.arranged import arranged, given
 from tests.flow.commands import document, typed
 from tests.flow.monitoring.agreement_kit import assert_one_story, page_text

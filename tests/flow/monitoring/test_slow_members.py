@@ -4,7 +4,7 @@ from datetime import timedelta
 
 import pytest
 
-from keel.record_types import replace
+from keel.values.record_types import replace
 from tests.flow.arranged import given
 from tests.flow.held import status_json, warned
 from tests.flow.monitoring.status_kit import formed

@@ -4,9 +4,9 @@ from contextlib import suppress
 
 import pytest
 
-from keel.errors import EtcdError
 from keel.mesh.monitoring.alerting.alert_watch import load_alerts
-from keel.types import LOCALHOST
+from keel.results.errors import EtcdError
+from keel.values.types import LOCALHOST
 from tests.cases import cases
 from tests.flow.arranged import given
 from tests.flow.etcd.quota_kit import MB, apply, follow

@@ -11,7 +11,7 @@ from keel.mesh.membership import validation
 from keel.mesh.monitoring.deciding import status_warnings
 from keel.mesh.monitoring.observing import status
 from keel.mesh.node import store
-from keel.record_types import replace
+from keel.values.record_types import replace
 from tests.cases import cases
 from tests.flow.held import codes, says, status_json, warned
 from tests.flow.monitoring.agreement_kit import assert_one_story

@@ -9,7 +9,6 @@ from collections.abc import Callable
 import pytest
 
 from keel.cli import spec as cli_spec, status as cli
-from keel.errors import KeelError
 from keel.mesh import etcdstate
 from keel.mesh.etcd.cluster import member_list
 from keel.mesh.etcd.cluster.member_list import Source
@@ -18,9 +17,10 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.monitoring.deciding import status_warnings
 from keel.mesh.monitoring.observing import liveness_file, status
 from keel.mesh.node import store
-from keel.outcome import Waiting
-from keel.record_types import replace
-from keel.types import LOCALHOST
+from keel.results.errors import KeelError
+from keel.results.outcome import Waiting
+from keel.values.record_types import replace
+from keel.values.types import LOCALHOST
 from tests.fakes.etcd import Member
 from tests.flow.etcd.form.form_kit import mesh_without_root
 from tests.flow.held import status_json

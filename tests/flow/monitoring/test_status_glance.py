@@ -20,7 +20,7 @@ from keel.mesh.monitoring.deciding.verdict import (
     verdict_text,
 )
 from keel.mesh.monitoring.observing.status import SILENT_PING_SECONDS, collect_all
-from keel.record_types import replace
+from keel.values.record_types import replace
 from tests.cases import cases
 from tests.cli.typed import Typed
 from tests.flow.arranged import arranged, given

@@ -3,7 +3,7 @@
 from keel.cli import status as cli
 from keel.mesh.monitoring.deciding import readiness
 from keel.mesh.reach.tolerance import LinkKind
-from keel.record_types import replace
+from keel.values.record_types import replace
 from tests.flow.arranged import arranged, given
 from tests.flow.commands import document, typed
 from tests.flow.monitoring.status_kit import formed

@@ -10,9 +10,9 @@ from keel.mesh.monitoring.alerting import alert_watch
 from keel.mesh.monitoring.observing import liveness_file
 from keel.mesh.reach import address_book
 from keel.mesh.reach.tolerance import LastPath
+from keel.places.unit_names import ETCD_UNIT
 from keel.ports.units import UnitFailure
-from keel.record_types import replace
-from keel.unit_names import ETCD_UNIT
+from keel.values.record_types import replace
 from tests.flow.arranged import arranged, given
 from tests.flow.commands import typed
 from tests.flow.held import status_json, warned

@@ -5,9 +5,9 @@ from datetime import timedelta
 
 import pytest
 
-from keel.errors import PeerError
 from keel.mesh.etcd.rotation.phases import RotationPhase
-from keel.unit_names import ETCD_UNIT
+from keel.places.unit_names import ETCD_UNIT
+from keel.results.errors import PeerError
 from tests.flow.arranged import given
 from tests.flow.commands import typed
 from tests.flow.etcd.rotation.rotation_kit import until

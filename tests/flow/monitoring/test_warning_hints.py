@@ -3,7 +3,7 @@ type the same hints in the lab."""
 
 import pytest
 
-from keel.unit_names import SYNC_TIMER
+from keel.places.unit_names import SYNC_TIMER
 from tests.flow.arranged import given
 from tests.flow.commands import typed
 from tests.flow.growing import days, three_in_a_cluster

@@ -12,7 +12,7 @@ from keel.mesh.monitoring.observing import status
 from keel.mesh.monitoring.problems.catalog import of_failure
 from keel.mesh.node import store
 from keel.ports.etcd import Alarm
-from keel.record_types import replace
+from keel.values.record_types import replace
 from tests.earlier_release import vote_out
 from tests.flow.arranged import given
 from tests.flow.commands import typed

@@ -4,9 +4,9 @@ from datetime import timedelta
 
 import pytest
 
-from keel.foreign_text import as_report_of
 from keel.mesh.monitoring.alerting.alert_records import shortened
 from keel.mesh.node.clock_skew import RESTART_NTP
+from keel.text.foreign_text import as_report_of
 from tests.flow.arranged import given
 from tests.flow.commands import typed
 from tests.flow.growing import three_in_a_cluster

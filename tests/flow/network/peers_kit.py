@@ -1,7 +1,7 @@
 """A simulated node's WireGuard interface and its peers."""
 
-from keel.outcome import Done
-from keel.types import Endpoint
+from keel.results.outcome import Done
+from keel.values.types import Endpoint
 
 NOWHERE = Endpoint.parse("203.0.113.9:9999")
 

@@ -1,7 +1,7 @@
 """Helpers that test_pending_change.py shares with other tests."""
 
 from keel.mesh.reconcile import apply
-from keel.outcome import Incomplete
+from keel.results.outcome import Incomplete
 from tests.flow.arranged import arranged
 from tests.flow.world import World
 

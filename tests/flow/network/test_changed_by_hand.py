@@ -7,7 +7,6 @@ import errno
 
 import pytest
 
-from keel.errors import DiskTrouble, ProcFailed
 from keel.mesh.channel.refusals import plain
 from keel.mesh.etcdstate.state import State
 from keel.mesh.monitoring.deciding import status_warnings
@@ -15,9 +14,7 @@ from keel.mesh.monitoring.observing import own_services
 from keel.mesh.monitoring.observing.status import collect_all
 from keel.mesh.node import spec_file, units as own_units
 from keel.mesh.reconcile import apply
-from keel.ports.units import UnitFailure
-from keel.types import Secret
-from keel.unit_names import (
+from keel.places.unit_names import (
     CHANNEL_SOCKET,
     CHANNEL_UNIT,
     PASSES_UNIT,
@@ -25,6 +22,9 @@ from keel.unit_names import (
     SYNC_UNIT,
     TEND_TIMER,
 )
+from keel.ports.units import UnitFailure
+from keel.results.errors import DiskTrouble, ProcFailed
+from keel.values.types import Secret
 from tests.cases import cases
 from tests.flow.commands import document
 from tests.flow.network.peers_kit import device, hears

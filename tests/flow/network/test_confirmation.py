@@ -4,9 +4,9 @@ from datetime import timedelta
 
 import pytest
 
-from keel.errors import Refused
 from keel.mesh.node import store
 from keel.mesh.node.pending_change import WINDOW_SECONDS
+from keel.results.errors import Refused
 from tests.flow.arranged import given
 from tests.flow.network.pending_change_kit import open_removal, open_reset, seen, three_members
 from tests.raises import raises

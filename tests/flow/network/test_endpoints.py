@@ -4,7 +4,7 @@ from ipaddress import IPv4Address
 
 import pytest
 
-from keel.types import Endpoint
+from keel.values.types import Endpoint
 from tests.flow.network.peers_kit import NOWHERE, hears, peer
 from tests.flow.world import World
 

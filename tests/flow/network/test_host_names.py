@@ -4,10 +4,10 @@ from ipaddress import IPv4Address
 
 import pytest
 
-from keel.errors import DeadlinePassed, Exit
 from keel.mesh.node import net_settings
 from keel.mesh.reach.endpoints import direct_endpoints
-from keel.unit_names import RESOLVE_UNIT
+from keel.places.unit_names import RESOLVE_UNIT
+from keel.results.errors import DeadlinePassed, Exit
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed
 from tests.flow.network.host_names_kit import ENDPOINT, NAME, founder_with_a_name, publish, use_name

@@ -3,8 +3,8 @@
 import pytest
 
 from keel.mesh.reach import address_book
-from keel.record_types import replace
-from keel.types import Endpoint
+from keel.values.record_types import replace
+from keel.values.types import Endpoint
 from tests.flow.arranged import given
 from tests.flow.commands import document
 from tests.flow.doctor.doctor_kit import detail, first, healthy

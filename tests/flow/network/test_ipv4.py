@@ -7,14 +7,14 @@ from ipaddress import IPv4Network
 import pytest
 
 from keel.cli.status import collect_status
-from keel.errors import Exit, Refused
 from keel.mesh.doctor.findings import SEE_BELOW
 from keel.mesh.membership.ipv4_addresses import address_of
 from keel.mesh.node.hosts_file import GRACE_SECONDS
-from keel.outcome import Incomplete
+from keel.places.unit_names import ETCD_PROXY_SOCKET
 from keel.ports import Completed
 from keel.ports.links import Link
-from keel.unit_names import ETCD_PROXY_SOCKET
+from keel.results.errors import Exit, Refused
+from keel.results.outcome import Incomplete
 from tests.flow.arranged import arranged, given
 from tests.flow.commands import document, typed
 from tests.flow.doctor import doctor_kit

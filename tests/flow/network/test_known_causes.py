@@ -4,7 +4,7 @@ from datetime import timedelta
 
 import pytest
 
-from keel.errors import PeerError
+from keel.results.errors import PeerError
 from tests.flow.commands import typed
 from tests.raises import raises
 

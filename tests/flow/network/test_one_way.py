@@ -3,7 +3,7 @@
 import pytest
 
 from keel.mesh.reach.path_policy import CHECK_SECONDS
-from keel.types import Endpoint
+from keel.values.types import Endpoint
 from tests.flow.arranged import given
 from tests.flow.commands import document
 from tests.flow.network.paths_kit import connected, mesh_behind_nat, path, paths, sync_all

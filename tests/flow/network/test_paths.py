@@ -8,7 +8,7 @@ from keel.mesh.node import store
 from keel.mesh.reach import address_book, relay_addresses
 from keel.mesh.reach.path_policy import CHECK_SECONDS
 from keel.ports import Completed, WgBackend
-from keel.types import Endpoint
+from keel.values.types import Endpoint
 from tests.flow.arranged import given
 from tests.flow.network.paths_kit import connected, mesh_behind_nat, path, paths, sync_all
 from tests.flow.network.peers_kit import NOWHERE, device, hears, peer

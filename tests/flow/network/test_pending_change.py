@@ -6,14 +6,14 @@ from ipaddress import IPv4Address
 
 import pytest
 
-from keel.errors import KeelError, ProcFailed, Refused
 from keel.mesh.invite.files import load_invites
 from keel.mesh.lifecycle import invite_cancellation, leave, remove, trust
 from keel.mesh.node import store
 from keel.mesh.node.pending_change import settings_of
 from keel.mesh.reconcile import apply
 from keel.mesh.wireguard import commit_confirm
-from keel.outcome import Incomplete
+from keel.results.errors import KeelError, ProcFailed, Refused
+from keel.results.outcome import Incomplete
 from tests.fakes.clock import START
 from tests.flow.arranged import given
 from tests.flow.faults.kill import tolerate

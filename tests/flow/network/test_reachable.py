@@ -3,8 +3,8 @@
 from keel.mesh.invite import fallback
 from keel.mesh.reach import address_book, last_paths
 from keel.mesh.reach.address_book import AddressBook, MemberAddresses
-from keel.record_types import replace
-from keel.types import Endpoint
+from keel.values.record_types import replace
+from keel.values.types import Endpoint
 from tests.cases import cases
 from tests.flow.arranged import arranged, given
 from tests.flow.world import World

@@ -7,12 +7,12 @@ import hashlib
 
 import pytest
 
-from keel.errors import PeerError, Refused
 from keel.mesh.invite.files import load_invites
 from keel.mesh.invite.invite_state import InvitePhase
 from keel.mesh.lifecycle import trust
 from keel.mesh.membership import dsse
 from keel.mesh.node import store
+from keel.results.errors import PeerError, Refused
 from tests.earlier_release import store_vote
 from tests.flow.arranged import given
 from tests.flow.lifecycle.unusual_joins_kit import three_members_and_one_outside

@@ -11,7 +11,7 @@ from keel.mesh.etcd.cluster import member_place, member_removal
 from keel.mesh.etcdstate.state import State
 from keel.mesh.monitoring.observing import status
 from keel.mesh.node import catch_up
-from keel.outcome import Result
+from keel.results.outcome import Result
 from tests.cases import cases
 from tests.fakes.etcd import UNIT
 from tests.flow.arranged import arranged, given

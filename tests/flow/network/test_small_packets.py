@@ -9,12 +9,12 @@ import pytest
 
 from keel.cli import status as cli
 from keel.cli.etcd import form as cli_form
-from keel.errors import Exit, PeerError, Refused
 from keel.mesh.channel.exchange import Hello
 from keel.mesh.membership import dsse
 from keel.mesh.node import self_record, store
 from keel.mesh.node.pending_change import settings_of
 from keel.mesh.reconcile import apply
+from keel.results.errors import Exit, PeerError, Refused
 from keel.spec.model import MAX_MTU
 from tests.flow.arranged import given
 from tests.flow.etcd.form.form_kit import without_root

@@ -5,7 +5,7 @@ import re
 from keel.mesh.reach import spare_port
 from keel.mesh.reach.path_policy import Track
 from keel.ports import Completed
-from keel.types import Endpoint
+from keel.values.types import Endpoint
 from tests.cases import cases
 from tests.flow.arranged import given
 from tests.flow.network.paths_kit import mesh_behind_nat, paths, sync_all

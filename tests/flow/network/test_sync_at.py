@@ -1,8 +1,8 @@
 """`keel mesh sync --at`, after all members have moved, and the addresses that a sync stores."""
 
-from keel.errors import Exit
 from keel.mesh.reach import address_book
-from keel.types import Endpoint
+from keel.results.errors import Exit
+from keel.values.types import Endpoint
 from tests.cases import cases
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed

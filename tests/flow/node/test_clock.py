@@ -5,7 +5,6 @@ from datetime import timedelta
 import pytest
 
 from keel.cli import doctor
-from keel.errors import Refused
 from keel.mesh.etcd.ca import enrol, signing
 from keel.mesh.etcd.local import service as local_etcd
 from keel.mesh.etcdstate import files
@@ -17,7 +16,8 @@ from keel.mesh.node.clock_check import (
     load_highest_time,
     save_highest_time,
 )
-from keel.outcome import Result
+from keel.results.errors import Refused
+from keel.results.outcome import Result
 from tests.flow.arranged import arranged, given
 from tests.flow.world import World
 from tests.raises import raises

@@ -4,10 +4,10 @@ from datetime import timedelta
 
 import pytest
 
-from keel.errors import Refused
 from keel.mesh.monitoring.deciding.liveness import Liveness
 from keel.mesh.monitoring.observing import status
 from keel.mesh.node import clock_check
+from keel.results.errors import Refused
 from tests.flow.arranged import given
 from tests.flow.network.pending_change_kit import three_members
 from tests.raises import raises

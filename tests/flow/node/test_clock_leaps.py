@@ -5,7 +5,6 @@ from ipaddress import IPv4Address
 
 import pytest
 
-from keel.errors import KeelError, Refused
 from keel.mesh.etcdpki.crls import Reason
 from keel.mesh.etcdstate import files
 from keel.mesh.invite.files import load_invites
@@ -14,8 +13,9 @@ from keel.mesh.monitoring.deciding.liveness import Liveness, PeerSample
 from keel.mesh.monitoring.observing import status
 from keel.mesh.reconcile import sync
 from keel.ports import WgPeerState
-from keel.record_types import replace
-from keel.types import WgKey
+from keel.results.errors import KeelError, Refused
+from keel.values.record_types import replace
+from keel.values.types import WgKey
 from tests.cases import cases
 from tests.flow.arranged import arranged, given
 from tests.flow.etcd.cluster.bootstrap_kit import two_and_one_invited

@@ -5,7 +5,7 @@ import shutil
 
 import pytest
 
-from keel.unit_names import ETCD_UNIT
+from keel.places.unit_names import ETCD_UNIT
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed
 from tests.flow.held import warned

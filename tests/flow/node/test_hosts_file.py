@@ -4,8 +4,8 @@ import errno
 
 import pytest
 
-from keel.errors import Exit
 from keel.mesh.node import hosts_file
+from keel.results.errors import Exit
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed
 from tests.flow.held import codes, warned

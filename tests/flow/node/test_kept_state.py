@@ -14,8 +14,8 @@ from pathlib import Path
 
 import pytest
 
-from keel import codec
 from keel.cli import status
+from keel.formats import codec
 from keel.mesh import etcd
 from keel.mesh.etcd.backup.copy_names import DirectoryResult
 from keel.mesh.etcdpki import bundle, certs
@@ -29,7 +29,7 @@ from keel.mesh.node import clock_skew, last_pass, net_settings, store
 from keel.mesh.reach import address_book
 from keel.mesh.reconcile import apply
 from keel.system.files import DurableFiles
-from keel.types import Secret
+from keel.values.types import Secret
 from tests.fakes.clock import START
 from tests.fakes.etcd import Cluster, Member
 from tests.flow.commands import typed

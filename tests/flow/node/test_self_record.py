@@ -2,8 +2,8 @@
 
 from keel.mesh.membership.key_pairs import wg_pair
 from keel.mesh.node import self_record
-from keel.record_types import replace
-from keel.types import Secret
+from keel.values.record_types import replace
+from keel.values.types import Secret
 from tests.flow.arranged import given
 from tests.flow.network.pending_change_kit import three_members
 

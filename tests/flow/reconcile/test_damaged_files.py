@@ -7,14 +7,14 @@ from typing import cast
 
 import pytest
 
-from keel.errors import StateCorrupt
 from keel.mesh.etcdstate import files, signer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.files import load_invites, load_pending_join
 from keel.mesh.monitoring.observing import status
 from keel.mesh.node import self_record, store
 from keel.ports import Files, Host
-from keel.record_types import replace
+from keel.results.errors import StateCorrupt
+from keel.values.record_types import replace
 from tests.flow.arranged import arranged, given
 from tests.flow.world import World
 

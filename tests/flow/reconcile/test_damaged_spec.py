@@ -6,14 +6,14 @@ from pathlib import Path
 
 import pytest
 
-from keel.errors import SpecError
 from keel.mesh.channel import broadcast
 from keel.mesh.lifecycle import create
 from keel.mesh.node import spec_file, store
 from keel.mesh.reconcile import apply
-from keel.outcome import Incomplete
+from keel.results.errors import SpecError
+from keel.results.outcome import Incomplete
 from keel.spec.model import Overlay
-from keel.types import Capability, Mode
+from keel.values.types import Capability, Mode
 from tests.flow.arranged import arranged, given
 from tests.flow.held import status_json
 from tests.flow.network.pending_change_kit import seen

@@ -4,11 +4,11 @@ import shutil
 
 import pytest
 
-from keel.errors import Refused
 from keel.mesh import etcd
 from keel.mesh.etcd.cluster import member_place
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.node import set_aside
+from keel.results.errors import Refused
 from tests.fakes.etcd import UNIT
 from tests.flow.arranged import given
 from tests.flow.growing import three_voters

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from keel.errors import StateCorrupt
 from keel.mesh.etcdstate import files
 from keel.mesh.node import set_aside, store
+from keel.results.errors import StateCorrupt
 from tests.fakes.etcd import UNIT
 from tests.flow.world import World
 

@@ -9,10 +9,10 @@ import pytest
 
 from keel.entrypoints.command import main
 from keel.entrypoints.worker import with_jobs
-from keel.errors import Exit
 from keel.mesh.node.tend_steps import WITH_ETCD
 from keel.mesh.reconcile import tend
-from keel.unit_names import ETCD_UNIT, SYNC_UNIT, TEND_UNIT
+from keel.places.unit_names import ETCD_UNIT, SYNC_UNIT, TEND_UNIT
+from keel.results.errors import Exit
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed
 from tests.flow.world import World

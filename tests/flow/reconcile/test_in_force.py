@@ -4,7 +4,7 @@ import shutil
 
 import pytest
 
-from keel.unit_names import ETCD_UNIT
+from keel.places.unit_names import ETCD_UNIT
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed
 from tests.flow.etcd.quota_kit import MB, apply, edit_unit, follow, running, with_large_quota, write

@@ -15,8 +15,8 @@ from keel.mesh.etcdpki.crls import Reason
 from keel.mesh.etcdstate import Stage, files, numbered
 from keel.mesh.etcdstate.bootstraps import BootstrapLog
 from keel.mesh.node import store
-from keel.outcome import Done, Result
-from keel.record_types import replace
+from keel.results.outcome import Done, Result
+from keel.values.record_types import replace
 from tests.fakes.etcd import UNIT
 from tests.flow.arranged import given
 from tests.flow.growing import FOUNDERS, grow, learners, off, three_voters, voters

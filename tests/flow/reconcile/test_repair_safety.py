@@ -5,7 +5,6 @@ Blocked and removed members stay out, and the signer signs nothing twice.
 
 import pytest
 
-from keel.errors import PeerError, Refused, StateCorrupt
 from keel.mesh.etcd.ca import signing
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.etcdstate.state import State
@@ -13,7 +12,8 @@ from keel.mesh.membership import trust_store
 from keel.mesh.membership.records import Removal
 from keel.mesh.node import store
 from keel.mesh.reconcile.repair import retry
-from keel.record_types import replace
+from keel.results.errors import PeerError, Refused, StateCorrupt
+from keel.values.record_types import replace
 from tests.flow.arranged import arranged, given
 from tests.flow.held import failed, status_json, warned
 from tests.flow.removing import sign

@@ -10,7 +10,7 @@ import pytest
 
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate.state import State
-from keel.outcome import Result
+from keel.results.outcome import Result
 from keel.system.files import DurableFiles
 from tests.flow.arranged import begun
 from tests.flow.held import status_json

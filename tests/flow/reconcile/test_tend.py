@@ -6,13 +6,13 @@ from functools import partial
 
 import pytest
 
-from keel.errors import LockHeld
 from keel.mesh.etcdstate import Queued, Wanted, enqueue, files
 from keel.mesh.node.tend_steps import SNAPSHOT, WITH_ETCD
 from keel.mesh.reconcile import tend
-from keel.outcome import Result, done
-from keel.record_types import replace
-from keel.unit_names import FAST_TIMER
+from keel.places.unit_names import FAST_TIMER
+from keel.results.errors import LockHeld
+from keel.results.outcome import Result, done
+from keel.values.record_types import replace
 from tests.fakes.machine import FakeUnits
 from tests.flow.commands import typed
 from tests.flow.growing import three_voters

@@ -5,11 +5,11 @@ import stat
 
 import pytest
 
-from keel.errors import Exit
 from keel.mesh.etcd.backup import encryption
 from keel.mesh.membership.records import RecoveryKey
 from keel.mesh.node import store
 from keel.ports import Completed
+from keel.results.errors import Exit
 from tests.fakes import age
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed

@@ -5,7 +5,6 @@ import stat
 
 import pytest
 
-from keel.errors import Exit
 from keel.mesh.etcd.backup import encryption
 from keel.mesh.membership.records import (
     KINDS,
@@ -14,6 +13,7 @@ from keel.mesh.membership.records import (
 )
 from keel.mesh.recovery import key as recovery_key
 from keel.ports import Completed
+from keel.results.errors import Exit
 from tests.cases import cases
 from tests.fakes import age
 from tests.flow.arranged import given

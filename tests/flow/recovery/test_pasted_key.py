@@ -8,9 +8,9 @@ import time
 
 import pytest
 
-from keel.errors import Exit, Refused
 from keel.mesh.etcd.backup import encryption, key_text
-from keel.types import Secret
+from keel.results.errors import Exit, Refused
+from keel.values.types import Secret
 from tests.earlier_release import make_sealing_key
 from tests.fakes import age
 from tests.flow.arranged import given

@@ -4,9 +4,9 @@ import shutil
 
 import pytest
 
-from keel.errors import BadSignature, BadValue, Refused
 from keel.mesh.etcd.backup import encryption
-from keel.types import Secret
+from keel.results.errors import BadSignature, BadValue, Refused
+from keel.values.types import Secret
 from tests.flow.commands import typed
 from tests.flow.recovery.age_kit import age_key, output_of, really, ssh_key
 from tests.raises import raises

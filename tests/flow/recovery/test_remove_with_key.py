@@ -2,9 +2,9 @@
 
 import pytest
 
-from keel.errors import Exit
 from keel.mesh.membership import dsse, record_builder
 from keel.mesh.membership.records import KeyRemoval
+from keel.results.errors import Exit
 from tests import factories_mesh
 from tests.fakes import age
 from tests.flow.arranged import given

@@ -4,13 +4,13 @@ import shutil
 
 import pytest
 
-from keel.errors import Exit
 from keel.mesh.etcd.rotation.phases import RotationPhase
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import SIGNER_COPY, SignerCopy
 from keel.mesh.recovery import files, signer_copy
-from keel.outcome import Result
-from keel.record_types import replace
+from keel.results.errors import Exit
+from keel.results.outcome import Result
+from keel.values.record_types import replace
 from tests.cases import cases
 from tests.fakes import age
 from tests.flow.arranged import given

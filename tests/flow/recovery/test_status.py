@@ -6,7 +6,7 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import dsse, record_builder
 from keel.mesh.membership.records import SIGNER_COPY
 from keel.mesh.recovery import signer_copy
-from keel.record_types import replace
+from keel.values.record_types import replace
 from tests.cases import cases
 from tests.factories_mesh import nonce
 from tests.flow.arranged import given

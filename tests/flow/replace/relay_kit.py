@@ -3,7 +3,7 @@
 from functools import partial
 
 from keel.mesh.etcdstate.state import State
-from keel.types import LOCALHOST
+from keel.values.types import LOCALHOST
 from tests.flow.arranged import arranged
 from tests.flow.commands import document
 from tests.flow.replace.replace_kit import (

@@ -6,7 +6,7 @@ mesh is that of the dead member."""
 import re
 
 from keel.mesh.node import store
-from keel.types import LOCALHOST
+from keel.values.types import LOCALHOST
 from tests.flow.arranged import arranged
 from tests.flow.commands import document, typed
 from tests.flow.growing import five_voters, three_voters

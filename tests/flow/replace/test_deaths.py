@@ -5,7 +5,7 @@ import pytest
 from keel.mesh.etcd.rotation.phases import RotationPhase
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import files
-from keel.types import LOCALHOST
+from keel.values.types import LOCALHOST
 from tests.flow.etcd.rotation import rotation_kit
 from tests.flow.held import crl
 from tests.flow.replace.replace_kit import (

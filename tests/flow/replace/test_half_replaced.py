@@ -7,7 +7,7 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.monitoring.deciding import notes, status_warnings
 from keel.mesh.monitoring.observing.status import collect_all
 from keel.mesh.monitoring.problems.catalog import warn
-from keel.unit_names import ETCD_UNIT
+from keel.places.unit_names import ETCD_UNIT
 from tests.flow.commands import document, typed
 from tests.flow.held import status_json, warned
 from tests.flow.monitoring.agreement_kit import page_text

@@ -5,7 +5,7 @@ import shutil
 import pytest
 
 from keel.ports import Completed
-from keel.types import LOCALHOST
+from keel.values.types import LOCALHOST
 from tests.earlier_release import vote_out
 from tests.flow.commands import document, typed
 from tests.flow.growing import three_voters

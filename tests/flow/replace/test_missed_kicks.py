@@ -4,7 +4,7 @@ import pytest
 
 from keel.mesh.etcdstate.state import State
 from keel.mesh.recovery import signer_copy
-from keel.unit_names import FAST_TIMER
+from keel.places.unit_names import FAST_TIMER
 from tests.flow.arranged import given
 from tests.flow.replace.replace_kit import run, three
 

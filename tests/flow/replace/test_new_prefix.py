@@ -4,7 +4,7 @@ from ipaddress import IPv6Address
 
 import pytest
 
-from keel.types import LOCALHOST
+from keel.values.types import LOCALHOST
 from tests.flow.arranged import arranged
 from tests.flow.commands import typed
 from tests.flow.held import codes, status_json

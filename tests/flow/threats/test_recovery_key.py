@@ -4,7 +4,6 @@ from itertools import count, islice
 
 import pytest
 
-from keel.errors import BadSignature
 from keel.mesh.etcd.backup import encryption
 from keel.mesh.etcd.signer import state as signer_state
 from keel.mesh.etcdpki import certs
@@ -13,7 +12,8 @@ from keel.mesh.membership import dsse, record_builder
 from keel.mesh.membership.key_pairs import unseal
 from keel.mesh.membership.records import ADMISSION, KEY_REMOVAL, KINDS, RECOVERY_KEY
 from keel.mesh.recovery import files, key as recovery_key, signer_copy
-from keel.record_types import replace
+from keel.results.errors import BadSignature
+from keel.values.record_types import replace
 from tests import factories_mesh
 from tests.flow.arranged import given
 from tests.flow.growing import voters

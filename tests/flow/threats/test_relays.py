@@ -2,7 +2,7 @@
 
 from functools import partial
 
-from keel import codec
+from keel.formats import codec
 from keel.mesh.channel import messages
 from keel.mesh.channel.exchange import ETCD_PATH
 from keel.mesh.membership.records import HEALTH, REACH
@@ -10,7 +10,7 @@ from keel.mesh.membership.trust_store import with_block
 from keel.mesh.node import store
 from keel.mesh.reach import address_book
 from keel.mesh.reach.messages import MemberPath, PathKind, ReachAnswer
-from keel.types import Endpoint
+from keel.values.types import Endpoint
 from tests.fakes.clock import START
 from tests.flow.network.paths_kit import connected, mesh_behind_nat, path, paths, sync_all
 

@@ -2,7 +2,6 @@
 
 import pytest
 
-from keel.errors import PeerError
 from keel.mesh.etcd.ca import enrol
 from keel.mesh.etcd.signer import move
 from keel.mesh.etcdmsg import savereceived
@@ -10,8 +9,9 @@ from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import files
 from keel.mesh.membership import dsse, members, record_builder, roster
 from keel.mesh.membership.records import ADMISSION, SELF
-from keel.record_types import replace
-from keel.types import LOCALHOST
+from keel.results.errors import PeerError
+from keel.values.record_types import replace
+from keel.values.types import LOCALHOST
 from tests import factories_mesh
 from tests.earlier_release import vote_out
 from tests.flow.arranged import given

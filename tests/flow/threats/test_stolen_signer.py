@@ -11,7 +11,7 @@ from keel.mesh.etcdstate.signer import signer_epoch, signer_of
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import MAX_COUNTER, SIGNING, Direction, SigningRecord
 from keel.mesh.node import store
-from keel.types import LOCALHOST, Secret
+from keel.values.types import LOCALHOST, Secret
 from tests.earlier_release import vote_out
 from tests.flow.arranged import given
 from tests.flow.growing import voters

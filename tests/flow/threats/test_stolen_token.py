@@ -4,10 +4,10 @@ from datetime import timedelta
 
 import pytest
 
-from keel.errors import PeerError, Refused
 from keel.mesh.etcdstate import files
 from keel.mesh.invite.files import load_invite
 from keel.mesh.invite.invite_state import InvitePhase
+from keel.results.errors import PeerError, Refused
 from tests.flow.arranged import given
 from tests.flow.growing import three_in_a_cluster
 from tests.flow.held import crl

@@ -1,6 +1,6 @@
 """A stranger: a machine with no key of the mesh and no token."""
 
-from keel import codec
+from keel.formats import codec
 from keel.mesh.channel import exchange, messages, refusals
 from keel.mesh.membership import dsse, roster
 from tests import factories_mesh

@@ -1,13 +1,13 @@
 """Helpers for the tests of SECURITY.md: typed commands, and what a stolen signing key can sign."""
 
-from keel.errors import PeerError
 from keel.mesh.channel import exchange, rpc
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import files
 from keel.mesh.membership import dsse, members
 from keel.mesh.membership.records import ADMISSION, VOTE, Admission, Vote
 from keel.mesh.node import store
-from keel.types import Capability, NodeName
+from keel.results.errors import PeerError
+from keel.values.types import Capability, NodeName
 from tests import factories_mesh
 from tests.flow.arranged import arranged
 from tests.flow.commands import document, typed

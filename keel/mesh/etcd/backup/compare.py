@@ -5,13 +5,13 @@ from contextlib import contextmanager
 
 from msgspec import Struct
 
-from keel.errors import EtcdError
 from keel.mesh.etcd.backup.key_reader import read_all
 from keel.mesh.membership.members import find
 from keel.mesh.node.store import Node
 from keel.ports import Host, Pace
 from keel.ports.etcd import EtcdApi, KeyValue
-from keel.types import LOCALHOST
+from keel.results.errors import EtcdError
+from keel.values.types import LOCALHOST
 
 MAX_NAME_CHARS = 200
 

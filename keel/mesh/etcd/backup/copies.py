@@ -23,18 +23,18 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from keel import codec
-from keel.errors import DeadlinePassed, KeelError, ProcFailed, Refused
+from keel.formats import codec
 from keel.mesh.etcd.backup import copy_names, encryption, snapshots
 from keel.mesh.etcd.backup.copy_names import DirectoryRequest, DirectoryResult, Series
 from keel.mesh.etcd.ids import id_text
 from keel.mesh.node import launcher, store
 from keel.mesh.node.store import Node
 from keel.ports import Host
-from keel.record_types import StateRecord, replace
+from keel.results.errors import DeadlinePassed, KeelError, ProcFailed, Refused
 from keel.spec.model import Backup, CommandTarget, DirectoryCopy, SnapshotCopy
 from keel.spec.recipient import format_for
-from keel.types import EtcdClusterId
+from keel.values.record_types import StateRecord, replace
+from keel.values.types import EtcdClusterId
 
 COPY_SECONDS = 3600.0
 USUAL_SECONDS = 120.0

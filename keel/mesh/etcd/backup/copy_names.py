@@ -18,7 +18,7 @@ from datetime import datetime
 
 from msgspec import Struct
 
-from keel import old_formats
+from keel.formats import old_formats
 from keel.mesh.etcd.backup import retention
 from keel.spec.model import Backup
 

@@ -12,19 +12,20 @@ import contextlib
 from collections.abc import Iterator
 from datetime import datetime, timedelta
 
-from keel import codec, rule_names
-from keel.errors import DiskTrouble, EtcdError, Exit, KeelError, ProcFailed, Refused
+from keel.formats import codec
 from keel.mesh.etcd.backup import copies, retention, snapshots
 from keel.mesh.etcd.local import status as local_status
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
-from keel.outcome import StepResult, done, nothing
+from keel.places.unit_names import BACKUP_UNIT
 from keel.ports import Host
-from keel.record_types import StateRecord
+from keel.results import rule_names
+from keel.results.errors import DiskTrouble, EtcdError, Exit, KeelError, ProcFailed, Refused
+from keel.results.outcome import StepResult, done, nothing
 from keel.spec.model import Spec
-from keel.unit_names import BACKUP_UNIT
+from keel.values.record_types import StateRecord
 
 TOLERATED = timedelta(minutes=5)
 """How long interruptions may go on without a warning."""

@@ -14,15 +14,15 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from keel import text_input
-from keel.errors import BadSignature, BadValue, KeelError, ProcFailed, Refused
 from keel.mesh.etcd.backup import key_text
 from keel.mesh.etcd.backup.copy_formats import FIRST_LINES, SEALED_MAGIC
 from keel.mesh.membership.key_pairs import wg_pair
 from keel.mesh.node import spec_file, store
 from keel.ports import Host
+from keel.results.errors import BadSignature, BadValue, KeelError, ProcFailed, Refused
 from keel.spec.recipient import Format, format_for
-from keel.types import Secret, WgKey
+from keel.text import text_input
+from keel.values.types import Secret, WgKey
 
 MAX_KEY_BYTES = 64 << 10
 AGE_SECONDS = 3600.0  # enough for etcd's largest database on a slow disk

@@ -13,12 +13,12 @@ Invariants:
 from datetime import datetime
 from pathlib import Path
 
-from keel.errors import KeelError, ProcFailed, Refused
 from keel.mesh.etcd.backup import retention, salvage, snapshots
 from keel.mesh.etcd.local import database_link, status as local_status
 from keel.ports import Host
 from keel.ports.etcd import EtcdStatus
-from keel.types import EtcdClusterId
+from keel.results.errors import KeelError, ProcFailed, Refused
+from keel.values.types import EtcdClusterId
 
 SAVE_SECONDS = 120.0  # The alerts of the same pass wait for the snapshot.
 DIVERGED = "diverged-"

@@ -9,10 +9,10 @@ from bisect import bisect_left
 from collections.abc import Iterator
 from functools import cache
 
-from keel.errors import EtcdError
 from keel.mesh.etcd.errors import Cause, GrpcCode, cause_of
 from keel.ports import Clock
 from keel.ports.etcd import EtcdApi, KeyPage, KeyValue
+from keel.results.errors import EtcdError
 
 FIRST = b"\0"
 OPEN = b"\0"

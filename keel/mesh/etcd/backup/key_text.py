@@ -13,7 +13,7 @@ import base64
 import re
 
 from keel.spec.recipient import BECH32_DIGITS, bech32_digits
-from keel.types import Secret
+from keel.values.types import Secret
 
 DAMAGED = "is damaged, or is a type of key that age rejects"
 MAX_SEALING_KEYS = 8

@@ -34,7 +34,6 @@ from pathlib import Path
 
 from msgspec import Struct, field
 
-from keel.errors import DiskTrouble, Refused
 from keel.mesh.etcd.backup import (
     encryption,
     restore_checks,
@@ -56,10 +55,11 @@ from keel.mesh.etcd.backup.restore_writes import Writer
 from keel.mesh.etcdstate.remedies import PATRONI_STEPS
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
-from keel.outcome import Plan, Row
 from keel.ports import Host
 from keel.ports.snapshots import SnapshotContent
-from keel.types import LOCALHOST
+from keel.results.errors import DiskTrouble, Refused
+from keel.results.outcome import Plan, Row
+from keel.values.types import LOCALHOST
 
 MAX_SHOWN = 20
 LEASED = "leased"

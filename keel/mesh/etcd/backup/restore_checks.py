@@ -18,7 +18,6 @@ from ipaddress import IPv6Address
 
 from msgspec import Struct, field
 
-from keel.errors import EtcdError, Refused
 from keel.mesh.channel import rpc
 from keel.mesh.etcd.backup.compare import one_line, printable
 from keel.mesh.etcd.backup.restore_batches import OPERATION_BYTES, Batch
@@ -27,11 +26,12 @@ from keel.mesh.etcd.errors import Cause, cause_of
 from keel.mesh.etcdmsg.formmessages import REPORT, Measure, Measured
 from keel.mesh.membership.members import Member, quota_of
 from keel.mesh.node.store import Node
-from keel.parallel import in_parallel
 from keel.ports import Host
 from keel.ports.etcd import Alarm, EtcdStatus, KeyValue
+from keel.ports.parallel import in_parallel
+from keel.results.errors import EtcdError, Refused
 from keel.spec.model import MAX_QUOTA_MB
-from keel.types import LOCALHOST
+from keel.values.types import LOCALHOST
 
 MB = 1 << 20
 PAGE_BYTES = 4096

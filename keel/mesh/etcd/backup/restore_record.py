@@ -23,13 +23,13 @@ from pathlib import Path
 
 from msgspec import Struct, field, structs
 
-from keel import codec
-from keel.errors import Refused, StateCorrupt
+from keel.formats import codec
 from keel.mesh.etcd.backup import snapshots
 from keel.mesh.etcd.backup.restore_protection import Protection
 from keel.ports import Host
-from keel.record_types import StateRecord
-from keel.types import MeshId
+from keel.results.errors import Refused, StateCorrupt
+from keel.values.record_types import StateRecord
+from keel.values.types import MeshId
 
 TIME_IN_NAME = re.compile(r"\d{8}T\d{6}Z")
 

@@ -16,15 +16,15 @@ from queue import SimpleQueue
 
 from msgspec import Struct
 
-from keel.errors import EtcdError
 from keel.mesh.etcd.backup.restore_batches import Batch
 from keel.mesh.etcd.errors import Cause, GrpcCode, cause_of
 from keel.mesh.etcd.local import in_use
-from keel.parallel import in_parallel
 from keel.ports import Deadline, Host
+from keel.ports.parallel import in_parallel
 from keel.ports.snapshots import SnapshotContent
+from keel.results.errors import EtcdError
 from keel.spec.model import DEFAULT_ELECTION_MS
-from keel.types import LOCALHOST
+from keel.values.types import LOCALHOST
 
 RETRY_SECONDS = 120.0  # enough for several leader elections
 MAX_WINDOW = 32

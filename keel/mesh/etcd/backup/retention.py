@@ -12,7 +12,7 @@ from itertools import accumulate
 
 from msgspec import Struct
 
-from keel.errors import Refused
+from keel.results.errors import Refused
 from keel.spec.model import Backup
 
 ETCD_BYTES = 512 << 20

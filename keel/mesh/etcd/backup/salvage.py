@@ -18,15 +18,15 @@ from ipaddress import IPv6Address
 from pathlib import Path
 from typing import BinaryIO
 
-from keel import rule_names
-from keel.errors import EtcdError, Refused, StateCorrupt
 from keel.mesh.etcd.backup import raft_log, snapshots
 from keel.mesh.etcd.ids import member_name, peer_url
 from keel.mesh.etcdmsg.clustermessages import LogAnswer, Term, TermsAnswer
 from keel.mesh.etcdstate import files
 from keel.ports import Host
-from keel.remedy import Remedy, run
-from keel.types import EtcdClusterId
+from keel.results import rule_names
+from keel.results.errors import EtcdError, Refused, StateCorrupt
+from keel.results.remedy import Remedy, run
+from keel.values.types import EtcdClusterId
 
 _LOG = "member/wal"
 _DATABASE = "member/snap/db"

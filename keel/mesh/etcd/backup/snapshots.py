@@ -31,20 +31,20 @@ from contextlib import AbstractContextManager
 from datetime import datetime, timedelta
 from pathlib import Path
 
-from keel import rule_names
-from keel.errors import DiskTrouble, EtcdError, ProcFailed, Refused, StateCorrupt
 from keel.mesh.etcd.backup import retention
 from keel.mesh.etcd.backup.retention import Snapshot
 from keel.mesh.etcd.errors import DISABLE_USERS, Cause, cause_of, corrupt_members
 from keel.mesh.etcd.local import status as local_status
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.node import store
-from keel.outcome import Row
 from keel.ports import Deadline, Host, Pace
 from keel.ports.etcd import EtcdStatus
-from keel.record_types import StateRecord
+from keel.results import rule_names
+from keel.results.errors import DiskTrouble, EtcdError, ProcFailed, Refused, StateCorrupt
+from keel.results.outcome import Row
 from keel.spec.model import Backup
-from keel.types import LOCALHOST, EtcdClusterId, SigningKey
+from keel.values.record_types import StateRecord
+from keel.values.types import LOCALHOST, EtcdClusterId, SigningKey
 
 SAVE_SECONDS = 3600.0  # enough to copy etcd's largest database (8 GB) on a slow disk
 TAKE_BACK_SECONDS = 5.0

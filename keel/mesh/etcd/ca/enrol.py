@@ -14,8 +14,6 @@ Invariants:
 from collections.abc import Callable
 from datetime import timedelta
 
-from keel import rule_names
-from keel.errors import PeerError, Refused
 from keel.mesh import etcdstate
 from keel.mesh.channel import rpc
 from keel.mesh.etcd.ca import signing
@@ -31,10 +29,12 @@ from keel.mesh.membership.members import Member
 from keel.mesh.membership.trust_store import may_ask
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
-from keel.outcome import StepResult, Waiting, done, nothing, waits
 from keel.ports import Host
-from keel.record_types import replace
-from keel.types import SigningKey
+from keel.results import rule_names
+from keel.results.errors import PeerError, Refused
+from keel.results.outcome import StepResult, Waiting, done, nothing, waits
+from keel.values.record_types import replace
+from keel.values.types import SigningKey
 
 ENROLL = "enroll"
 GRANT = "grant"

@@ -2,7 +2,6 @@
 
 from collections.abc import Collection, Iterable, Mapping
 
-from keel.errors import KeelError
 from keel.mesh.channel import rpc
 from keel.mesh.channel.messages import Answered
 from keel.mesh.etcd.ca import stale_signer
@@ -11,6 +10,7 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import Member
 from keel.mesh.node.store import Node, others
 from keel.ports import Host
+from keel.results.errors import KeelError
 
 Answers = Mapping[Member, ProbeAnswer]
 Replies = Mapping[Member, Answered[ProbeAnswer] | KeelError]

@@ -20,8 +20,7 @@ from functools import partial
 
 from cryptography import x509
 
-from keel import codec
-from keel.errors import EtcdError, Refused
+from keel.formats import codec
 from keel.mesh.etcd.ca import enrol
 from keel.mesh.etcd.local import plan as local_plan, service as local_etcd
 from keel.mesh.etcdpki import certs
@@ -30,8 +29,9 @@ from keel.mesh.etcdstate import Stage, files, numbered
 from keel.mesh.etcdstate.signer import algorithm, lost, lost_refusal, signing_root
 from keel.mesh.etcdstate.state import State
 from keel.mesh.node import self_record, store
-from keel.outcome import StepResult, Waiting, done, nothing, waits
 from keel.ports import Host
+from keel.results.errors import EtcdError, Refused
+from keel.results.outcome import StepResult, Waiting, done, nothing, waits
 
 WHAT = "the renewal of this node's certificates"
 KEPT = 2  # the previous certificate stays, because another process may be about to read it

@@ -21,8 +21,6 @@ from ipaddress import IPv6Address
 
 from cryptography import x509
 
-from keel import rule_names
-from keel.errors import DiskTrouble, PeerError, PkiRejected, Refused
 from keel.mesh import etcdconf
 from keel.mesh.channel import rpc
 from keel.mesh.channel.handler_types import Request
@@ -42,9 +40,11 @@ from keel.mesh.invite.invite_state import InvitePhase, claimed_members, open_at
 from keel.mesh.membership.records import CRL, MAX_CRL_BYTES, CrlRecord
 from keel.mesh.node import catch_up, clock_skew, store, units
 from keel.mesh.node.store import Node
-from keel.outcome import StepResult, Waiting, done, nothing, waits
 from keel.ports import Host
-from keel.types import SigningKey
+from keel.results import rule_names
+from keel.results.errors import DiskTrouble, PeerError, PkiRejected, Refused
+from keel.results.outcome import StepResult, Waiting, done, nothing, waits
+from keel.values.types import SigningKey
 
 REVOKE = "revoke"
 KEEP_EXPIRED = timedelta(days=30)  # how long an expired certificate stays in the CRL (V3)
@@ -331,7 +331,7 @@ def _require_newest(state: State) -> Crl:
 def _is_due(state: State, crl: Crl, root: x509.Certificate) -> bool:
     published = max((body.number for body in state.node.roster.bodies(CrlRecord)), default=1)
     if crl.number > published:
-        return True  # The CRL was stored, but not published (keel.old_formats).
+        return True  # The CRL was stored, but not published (keel.formats.old_formats).
     now = state.host.clock.now()
     # A clock that was ahead dated the CRL. If the root is not valid yet either, this node's clock
     # is behind, and a new CRL would not help.

@@ -21,8 +21,6 @@ from collections.abc import Container, Iterable, Mapping
 from datetime import datetime
 from ipaddress import IPv6Address
 
-from keel import rule_names
-from keel.errors import Refused
 from keel.mesh import etcdpki
 from keel.mesh.etcdmsg import KIND_ENROLMENT, Enrolment, Grant, seal_by_root
 from keel.mesh.etcdmsg.verifygrants import ASK_AGAIN, open_request, rejected_as
@@ -46,7 +44,9 @@ from keel.mesh.membership import branches, records
 from keel.mesh.node import clock_check, store
 from keel.mesh.node.store import Node
 from keel.ports import Host
-from keel.types import MeshId, SigningKey
+from keel.results import rule_names
+from keel.results.errors import Refused
+from keel.values.types import MeshId, SigningKey
 
 MAX_UNEXPIRED = 16  # intermediate certificates per member (S5)
 MAX_OF_BRANCH = 160  # the limit for a member together with all nodes that joined through it

@@ -21,7 +21,7 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import Member
 from keel.mesh.node import store
 from keel.ports import Host
-from keel.types import SigningKey
+from keel.values.types import SigningKey
 
 TELL = "tell"
 TELL_SECONDS = 8.0

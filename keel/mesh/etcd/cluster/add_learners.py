@@ -19,7 +19,6 @@ from ipaddress import IPv6Address
 
 from msgspec import Struct
 
-from keel.errors import EtcdError, PeerError, Refused
 from keel.mesh.etcd.ca import signing
 from keel.mesh.etcd.ca.health_probe import Answers, probe_capable
 from keel.mesh.etcd.cluster import (
@@ -53,10 +52,11 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import Member
 from keel.mesh.node import clock_check, removed, self_record, store, units
 from keel.mesh.node.store import Node
-from keel.outcome import Plan, StepResult, Waiting, done, nothing, waits
 from keel.ports import Host
-from keel.record_types import replace
-from keel.types import EtcdMemberId, SigningKey
+from keel.results.errors import EtcdError, PeerError, Refused
+from keel.results.outcome import Plan, StepResult, Waiting, done, nothing, waits
+from keel.values.record_types import replace
+from keel.values.types import EtcdMemberId, SigningKey
 
 SCALING = "the cluster's growth"
 MAX_STEPS = 8  # Far more than one pass needs.

@@ -15,8 +15,7 @@ Invariants:
 from collections.abc import Iterable, Mapping
 from ipaddress import IPv6Address
 
-from keel import codec
-from keel.errors import Refused
+from keel.formats import codec
 from keel.mesh import etcdstate
 from keel.mesh.channel import exchange, rpc
 from keel.mesh.etcd.ca import signing
@@ -45,10 +44,11 @@ from keel.mesh.invite.token import EtcdHint
 from keel.mesh.membership.members import Member, chain
 from keel.mesh.node import clock_check, self_record, store, units
 from keel.mesh.node.store import Node, others
-from keel.outcome import StepResult, Waiting, done, nothing, waits
 from keel.ports import Host, Meanwhile
-from keel.record_types import replace
-from keel.types import EtcdMemberId, FormationId, SigningKey
+from keel.results.errors import Refused
+from keel.results.outcome import StepResult, Waiting, done, nothing, waits
+from keel.values.record_types import replace
+from keel.values.types import EtcdMemberId, FormationId, SigningKey
 
 CLUSTER = "cluster"
 

@@ -22,13 +22,13 @@ from datetime import datetime
 
 from msgspec import Struct
 
-from keel.majority import is_majority
 from keel.mesh.etcd.ids import bootstrap_cluster_id, cluster_token
 from keel.mesh.etcdstate import bootstraps
 from keel.mesh.etcdstate.bootstraps import BOOTSTRAP_SIZE, BootstrapMember
-from keel.outcome import Waiting
-from keel.record_types import replace
-from keel.types import FormationId, MeshId, Nonce, SigningKey
+from keel.mesh.membership.majority import is_majority
+from keel.results.outcome import Waiting
+from keel.values.record_types import replace
+from keel.values.types import FormationId, MeshId, Nonce, SigningKey
 
 BOOTSTRAP = "the first start of etcd"
 

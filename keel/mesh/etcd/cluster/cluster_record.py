@@ -29,7 +29,7 @@ from keel.mesh.membership.members import Member
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
 from keel.ports import Host
-from keel.types import SigningKey
+from keel.values.types import SigningKey
 
 
 def spread(state: State, listed: Members, answers: Answers) -> tuple[str, ...]:

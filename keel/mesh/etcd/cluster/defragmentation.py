@@ -22,8 +22,6 @@ from ipaddress import IPv6Address
 
 from msgspec import Struct
 
-from keel import rule_names
-from keel.errors import DeadlinePassed, EtcdError, Refused, after_change
 from keel.mesh.channel import broadcast, rpc
 from keel.mesh.etcd.ca.health_probe import capable_others
 from keel.mesh.etcd.cluster import member_list, restart
@@ -36,12 +34,14 @@ from keel.mesh.etcdstate.signer import verified_signer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import commands
 from keel.mesh.node.store import Node
-from keel.outcome import StepResult, done, nothing, waits
-from keel.parallel import in_parallel
 from keel.ports import Host, attempts
 from keel.ports.etcd import Alarm, EtcdApi, EtcdStatus
-from keel.remedy import Case, Remedy, in_manual, join_names, run, when
-from keel.types import LOCALHOST
+from keel.ports.parallel import in_parallel
+from keel.results import rule_names
+from keel.results.errors import DeadlinePassed, EtcdError, Refused, after_change
+from keel.results.outcome import StepResult, done, nothing, waits
+from keel.results.remedy import Case, Remedy, in_manual, join_names, run, when
+from keel.values.types import LOCALHOST
 
 WORTH_BYTES = 64 << 20
 """The tend defragments a database once this much of it, and at least half of it, is free."""

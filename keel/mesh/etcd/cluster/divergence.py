@@ -27,9 +27,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from ipaddress import IPv6Address
 
-from keel import codec
-from keel.errors import EtcdError, KeelError, Refused
-from keel.majority import is_majority
+from keel.formats import codec
 from keel.mesh.channel import rpc, silence
 from keel.mesh.channel.handler_types import Request
 from keel.mesh.channel.worker_api import MAX_ANSWER_BYTES, WorkerRequest
@@ -54,16 +52,18 @@ from keel.mesh.etcdmsg import Ask
 from keel.mesh.etcdmsg.clustermessages import TermsAnswer
 from keel.mesh.etcdstate import Stage
 from keel.mesh.etcdstate.state import State
+from keel.mesh.membership.majority import is_majority
 from keel.mesh.membership.records import TERMS
 from keel.mesh.node import last_pass, store
-from keel.outcome import StepResult, done, nothing
+from keel.places.unit_names import ETCD_UNIT
 from keel.ports import Host
 from keel.ports.etcd import EtcdStatus
 from keel.ports.local_etcd import DataState
-from keel.record_types import replace
-from keel.remedy import join_names
-from keel.types import LOCALHOST, EtcdClusterId
-from keel.unit_names import ETCD_UNIT
+from keel.results.errors import EtcdError, KeelError, Refused
+from keel.results.outcome import StepResult, done, nothing
+from keel.results.remedy import join_names
+from keel.values.record_types import replace
+from keel.values.types import LOCALHOST, EtcdClusterId
 
 TERMS_SECONDS = 120.0
 REST_SECONDS = 600.0  # The pause after a comparison of the logs that has decided nothing.

@@ -17,10 +17,10 @@ from enum import Enum, auto
 
 from msgspec import Struct
 
-from keel.majority import is_majority
 from keel.mesh.etcdmsg.clustermessages import TermsAnswer
-from keel.record_types import StateRecord
-from keel.types import EtcdClusterId
+from keel.mesh.membership.majority import is_majority
+from keel.values.record_types import StateRecord
+from keel.values.types import EtcdClusterId
 
 
 class Hashed(Struct, frozen=True):

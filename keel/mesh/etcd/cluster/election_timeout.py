@@ -8,7 +8,6 @@ from collections.abc import Collection
 
 from msgspec import Struct
 
-from keel.errors import KeelError
 from keel.mesh.channel import rpc
 from keel.mesh.channel.handler_types import Request
 from keel.mesh.etcd.ca.health_probe import capable_others, probe
@@ -20,6 +19,7 @@ from keel.mesh.membership.members import Member
 from keel.mesh.membership.records import ELECTION, in_range
 from keel.mesh.node.store import Node
 from keel.ports import Host
+from keel.results.errors import KeelError
 from keel.spec.model import DEFAULT_ELECTION_MS
 
 

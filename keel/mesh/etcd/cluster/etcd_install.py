@@ -12,10 +12,10 @@ import re
 from collections.abc import Sequence
 from pathlib import Path
 
-from keel.errors import Refused, after_change
 from keel.mesh.node import store
 from keel.ports import Host, attempts
-from keel.record_types import StateRecord
+from keel.results.errors import Refused, after_change
+from keel.values.record_types import StateRecord
 
 PACKAGES = ("etcd-server", "etcd-client")
 APT_SECONDS = 3600.0  # Long enough to download 20 MB over a bad link.

@@ -15,7 +15,6 @@ from collections.abc import Callable, Iterable
 
 from msgspec import Struct
 
-from keel.errors import DeadlinePassed, ProcFailed
 from keel.mesh.channel import rpc
 from keel.mesh.channel.handler_types import Request
 from keel.mesh.etcd.cluster.version_policy import Versions
@@ -27,12 +26,13 @@ from keel.mesh.membership.members import Member
 from keel.mesh.membership.records import PACKAGE
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
-from keel.outcome import StepResult, nothing
+from keel.places.unit_names import ETCD_UNIT
 from keel.ports import Host, UnitState
 from keel.ports.machine import Machine
-from keel.record_types import StateRecord
-from keel.types import parse_version
-from keel.unit_names import ETCD_UNIT
+from keel.results.errors import DeadlinePassed, ProcFailed
+from keel.results.outcome import StepResult, nothing
+from keel.values.record_types import StateRecord
+from keel.values.types import parse_version
 
 SERVER = "etcd-server"
 

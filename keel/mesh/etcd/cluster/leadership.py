@@ -3,8 +3,6 @@
 `keel mesh remove` uses the same transfer before it blocks a voter.
 """
 
-from keel import rule_names
-from keel.errors import DeadlinePassed, Refused
 from keel.mesh.etcd.ca.health_probe import probe_capable
 from keel.mesh.etcd.cluster import member_list
 from keel.mesh.etcd.local import status as local_status
@@ -14,6 +12,8 @@ from keel.mesh.node.store import Node
 from keel.mesh.reach import path_status
 from keel.mesh.reach.tolerance import LinkKind
 from keel.ports import Host, attempts
+from keel.results import rule_names
+from keel.results.errors import DeadlinePassed, Refused
 from keel.spec.model import Spec
 
 

@@ -19,9 +19,9 @@ from keel.mesh.etcd.cluster.bootstrap_plan import Candidate
 from keel.mesh.etcd.cluster.quorum_policy import ClusterMember, unhealthy_voters
 from keel.mesh.etcdstate import Queue, Queued, Wanted
 from keel.mesh.etcdstate.learnerlog import LearnerLog, PendingLearner, RetiredMember
-from keel.outcome import Waiting
-from keel.record_types import replace
-from keel.types import EtcdMemberId, SigningKey
+from keel.results.outcome import Waiting
+from keel.values.record_types import replace
+from keel.values.types import EtcdMemberId, SigningKey
 
 NEVER_STARTED = timedelta(hours=1)
 SILENT = timedelta(hours=24)

@@ -12,7 +12,7 @@ Invariants:
 from collections.abc import Sequence
 
 from keel.mesh.etcd.cluster.quorum_policy import ClusterMember, unhealthy_voters
-from keel.outcome import Waiting
+from keel.results.outcome import Waiting
 
 MAX_LAG = 100  # In log entries. A busy cluster writes this many in one or two round trips.
 

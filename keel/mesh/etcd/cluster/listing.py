@@ -8,7 +8,7 @@ from msgspec import Struct
 from keel.mesh.etcd.cluster import learner_plan
 from keel.mesh.etcd.errors import Cause
 from keel.ports.etcd import EtcdMember
-from keel.types import LOCALHOST
+from keel.values.types import LOCALHOST
 
 REFUSALS = {
     Cause.UNHEALTHY: "etcd requires every voter to have been connected for five seconds",

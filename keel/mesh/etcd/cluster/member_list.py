@@ -20,7 +20,6 @@ from ipaddress import IPv6Address
 
 from msgspec import Struct
 
-from keel.errors import EtcdError, Refused
 from keel.mesh.etcd.ca.health_probe import Answers
 from keel.mesh.etcd.cluster import quorum_policy
 from keel.mesh.etcd.cluster.listing import (
@@ -40,10 +39,11 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import Member
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
-from keel.outcome import Waiting
 from keel.ports import Host
 from keel.ports.etcd import EtcdApi, EtcdMember, EtcdStatus
-from keel.types import LOCALHOST, EtcdMemberId
+from keel.results.errors import EtcdError, Refused
+from keel.results.outcome import Waiting
+from keel.values.types import LOCALHOST, EtcdMemberId
 
 MOST_ASKED = 2  # How many voters `best_known` tries when this node's etcd gives no list.
 SLOW_SECONDS = 20.0  # etcd itself gives up on a read after 15 s.

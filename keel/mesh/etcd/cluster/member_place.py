@@ -17,8 +17,6 @@ Invariants:
 
 from datetime import timedelta
 
-from keel import rule_names
-from keel.errors import PeerError, Refused, after_change
 from keel.mesh import etcdstate
 from keel.mesh.channel import broadcast, rpc
 from keel.mesh.etcd.backup import daily
@@ -31,12 +29,14 @@ from keel.mesh.etcdstate.signer import lost_refusal, revive_or_replace, signer_m
 from keel.mesh.etcdstate.state import State
 from keel.mesh.node import clock_check, data_disk, removed, self_record, store
 from keel.mesh.node.store import Node
-from keel.outcome import Done, Plan, Step, StepResult, Waiting, done, nothing, waits
+from keel.places.unit_names import ETCD_UNIT
 from keel.ports import Host
-from keel.remedy import Remedy, run
+from keel.results import rule_names
+from keel.results.errors import PeerError, Refused, after_change
+from keel.results.outcome import Done, Plan, Step, StepResult, Waiting, done, nothing, waits
+from keel.results.remedy import Remedy, run
 from keel.spec.model import Spec
-from keel.types import SigningKey
-from keel.unit_names import ETCD_UNIT
+from keel.values.types import SigningKey
 
 PLACE = "place"
 A_PLACE = "this node's admission to etcd"

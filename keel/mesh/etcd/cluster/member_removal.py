@@ -20,8 +20,6 @@ from ipaddress import IPv6Address
 
 from msgspec import Struct
 
-from keel import rule_names
-from keel.errors import KeelError, PeerError, Refused
 from keel.mesh.channel import broadcast
 from keel.mesh.etcd import ids as etcd_ids
 from keel.mesh.etcd.backup import daily
@@ -44,13 +42,15 @@ from keel.mesh.node.pending_change import Means
 from keel.mesh.node.store import Node
 from keel.mesh.reach import reach_exchange
 from keel.mesh.reach.messages import PathKind
-from keel.outcome import StepResult, Waiting, done, nothing, waits
+from keel.places.unit_names import ETCD_UNIT
 from keel.ports import Deadline, Host, attempts
 from keel.ports.etcd import EtcdMember
 from keel.ports.local_etcd import DataState
-from keel.record_types import replace
-from keel.types import EtcdMemberId, SigningKey
-from keel.unit_names import ETCD_UNIT
+from keel.results import rule_names
+from keel.results.errors import KeelError, PeerError, Refused
+from keel.results.outcome import StepResult, Waiting, done, nothing, waits
+from keel.values.record_types import replace
+from keel.values.types import EtcdMemberId, SigningKey
 
 SETTLE_SECONDS = 20.0  # How long a removal waits for etcd, which may have to elect a new leader.
 PAUSE_SECONDS = 2.0

@@ -9,7 +9,6 @@ import contextlib
 
 from msgspec import Struct
 
-from keel.errors import EtcdError, PeerError, Refused
 from keel.mesh.channel import rpc
 from keel.mesh.channel.handler_types import Request
 from keel.mesh.etcd.cluster import member_list, version_policy
@@ -22,6 +21,7 @@ from keel.mesh.membership.records import QUOTA
 from keel.mesh.node import space_sample, spec_file
 from keel.mesh.node.store import Node
 from keel.ports import Host
+from keel.results.errors import EtcdError, PeerError, Refused
 from keel.spec.model import MAX_QUOTA_MB, MIN_QUOTA_MB
 
 REPLAY_MARGIN = 1.125

@@ -7,13 +7,13 @@ help on a node that was removed, that cannot run etcd, or that is still waiting 
 import contextlib
 from collections.abc import Iterator
 
-from keel.errors import Refused
 from keel.mesh.etcd.ca.health_probe import capable_others
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.membership.members import list_names
 from keel.mesh.node import removed, self_record, spec_file, store
 from keel.ports import Host
-from keel.types import Mode
+from keel.results.errors import Refused
+from keel.values.types import Mode
 
 Explanation = tuple[str, str]
 """The summary and the remedy of a refusal."""

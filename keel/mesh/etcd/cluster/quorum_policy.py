@@ -21,13 +21,13 @@ from ipaddress import IPv6Address
 
 from msgspec import Struct
 
-from keel.errors import Refused
-from keel.majority import majority_of
 from keel.mesh.etcdstate.learnerlog import EtcdHealth
+from keel.mesh.membership.majority import majority_of
 from keel.mesh.membership.members import View
 from keel.mesh.membership.roster import Roster
-from keel.outcome import Waiting
-from keel.types import EtcdMemberId, SigningKey
+from keel.results.errors import Refused
+from keel.results.outcome import Waiting
+from keel.values.types import EtcdMemberId, SigningKey
 
 
 class ClusterMember(Struct, frozen=True, kw_only=True):

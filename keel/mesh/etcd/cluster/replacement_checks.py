@@ -9,7 +9,6 @@ Invariants:
 
 from collections.abc import Sequence
 
-from keel.errors import Refused
 from keel.mesh.etcd.cluster.quorum_policy import (
     ClusterMember,
     QuorumImpact,
@@ -23,6 +22,7 @@ from keel.mesh.etcdstate import files
 from keel.mesh.membership.members import Member
 from keel.mesh.wireguard import commit_confirm
 from keel.ports import Host
+from keel.results.errors import Refused
 
 
 def refuse_replacing(host: Host, *, serves: bool) -> None:

@@ -18,16 +18,6 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from keel import rule_names
-from keel.errors import (
-    DeadlinePassed,
-    EtcdError,
-    KeelError,
-    PeerError,
-    Refused,
-    StateCorrupt,
-    after_change,
-)
 from keel.mesh import etcdstate
 from keel.mesh.channel import rpc
 from keel.mesh.etcd.backup import salvage
@@ -55,12 +45,22 @@ from keel.mesh.membership.records import RESET
 from keel.mesh.node import clock_check, removed, store
 from keel.mesh.node.store import Node
 from keel.mesh.wireguard import commit_confirm
-from keel.outcome import Plan, StepResult, done
+from keel.places.unit_names import ETCD_UNIT
 from keel.ports import Deadline, Host
 from keel.ports.local_etcd import DataState
-from keel.record_types import replace
-from keel.types import LOCALHOST, FormationId
-from keel.unit_names import ETCD_UNIT
+from keel.results import rule_names
+from keel.results.errors import (
+    DeadlinePassed,
+    EtcdError,
+    KeelError,
+    PeerError,
+    Refused,
+    StateCorrupt,
+    after_change,
+)
+from keel.results.outcome import Plan, StepResult, done
+from keel.values.record_types import replace
+from keel.values.types import LOCALHOST, FormationId
 
 ASK_SECONDS = 60.0  # The signer probes every member first.
 LOG_SECONDS = 300.0  # A survivor reads all of its data.

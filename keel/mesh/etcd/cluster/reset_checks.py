@@ -12,9 +12,6 @@ Invariants:
 
 from collections.abc import Callable, Collection, Iterable, Mapping
 
-from keel import rule_names
-from keel.errors import PeerError, Refused
-from keel.majority import is_majority
 from keel.mesh.etcd.backup.salvage import REVISION_BUMP
 from keel.mesh.etcd.ca.health_probe import Answers, Replies
 from keel.mesh.etcdmsg.clustermessages import LogAnswer
@@ -27,10 +24,13 @@ from keel.mesh.etcdstate.signer import (
 )
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import commands
+from keel.mesh.membership.majority import is_majority
 from keel.mesh.membership.members import Member, list_names
 from keel.mesh.node.catch_up import is_catching_up
 from keel.mesh.node.store import Node
-from keel.remedy import Case, Place, Remedy, run, when
+from keel.results import rule_names
+from keel.results.errors import PeerError, Refused
+from keel.results.remedy import Case, Place, Remedy, run, when
 
 Again = Callable[[Iterable[Member]], str]
 """Spells the refused `reset` or `replace`, with these members named as dead too."""

@@ -25,8 +25,6 @@ from datetime import timedelta
 
 from cryptography import x509
 
-from keel import rule_names
-from keel.errors import Refused
 from keel.mesh import etcdstate
 from keel.mesh.channel.handler_types import Request
 from keel.mesh.etcd.ca import signing
@@ -43,10 +41,12 @@ from keel.mesh.membership.members import Member, list_names
 from keel.mesh.membership.records import RESET, ResetRecord
 from keel.mesh.node import store, units
 from keel.mesh.node.store import Node
-from keel.outcome import StepResult, done, nothing
 from keel.ports import Host
-from keel.record_types import replace
-from keel.types import FormationId
+from keel.results import rule_names
+from keel.results.errors import Refused
+from keel.results.outcome import StepResult, done, nothing
+from keel.values.record_types import replace
+from keel.values.types import FormationId
 
 INSTALL_TIME = timedelta(minutes=1)
 """How long a survivor may take to install its data after it has received its cluster record.

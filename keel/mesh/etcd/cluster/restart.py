@@ -29,8 +29,6 @@ from ipaddress import IPv6Address
 
 from msgspec import Struct
 
-from keel.errors import EtcdError, KeelError, Refused
-from keel.majority import is_majority
 from keel.mesh.channel import broadcast, rpc
 from keel.mesh.channel.handler_types import Request
 from keel.mesh.etcd.ca import health_probe
@@ -40,16 +38,18 @@ from keel.mesh.etcd.local import data_copy, start_guard, status as local_status
 from keel.mesh.etcd.local.status import LocalStatus
 from keel.mesh.etcdmsg import PROBE_SECONDS, Ask, RestartAnswer
 from keel.mesh.etcdstate.state import State
+from keel.mesh.membership.majority import is_majority
 from keel.mesh.membership.members import list_names
 from keel.mesh.membership.records import RESTART
 from keel.mesh.node import store
 from keel.mesh.node.store import Node, others
-from keel.outcome import Plan, Waiting
+from keel.places.unit_names import ETCD_UNIT
 from keel.ports import Deadline, Host, attempts
 from keel.ports.etcd import EtcdMember
-from keel.record_types import replace
-from keel.types import LOCALHOST
-from keel.unit_names import ETCD_UNIT
+from keel.results.errors import EtcdError, KeelError, Refused
+from keel.results.outcome import Plan, Waiting
+from keel.values.record_types import replace
+from keel.values.types import LOCALHOST
 
 RESTARTING = "the restart of this node's etcd"
 MAINTENANCE = "the maintenance of this node's etcd"

@@ -19,8 +19,6 @@ from collections.abc import Sequence
 
 from msgspec import Struct
 
-from keel import rule_names
-from keel.errors import ProcFailed, Refused, after_change
 from keel.mesh.channel import rpc
 from keel.mesh.etcd.backup import daily
 from keel.mesh.etcd.ca.health_probe import capable_others
@@ -31,9 +29,11 @@ from keel.mesh.etcd.local.series import BESIDE, version_text
 from keel.mesh.etcdmsg.formmessages import REPORT, Measure, Measured
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.node.store import Node
-from keel.outcome import Plan, Waiting
 from keel.ports import Host
-from keel.types import LOCALHOST, parse_version
+from keel.results import rule_names
+from keel.results.errors import ProcFailed, Refused, after_change
+from keel.results.outcome import Plan, Waiting
+from keel.values.types import LOCALHOST, parse_version
 
 COUNT_LEARNERS = (
     *("grep", "--count", "--text", "--extended-regexp"),

@@ -9,7 +9,7 @@ from collections.abc import Collection
 from msgspec import Struct
 
 from keel.mesh.etcd.local.series import BESIDE, Version, version_text
-from keel.types import parse_version
+from keel.values.types import parse_version
 
 MISMATCH = "which cannot join this cluster"
 """Every text of `mismatch` contains these words. The signer sends only the text to the waiting

@@ -4,8 +4,7 @@ from collections.abc import Container
 
 from cryptography import x509
 
-from keel import codec
-from keel.errors import Refused
+from keel.formats import codec
 from keel.mesh.channel import rpc
 from keel.mesh.etcd.ca.renew import WHAT
 from keel.mesh.etcd.credentials import programs
@@ -18,9 +17,10 @@ from keel.mesh.etcdstate.signer import algorithm, signer_member, signing_issuer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import PORT_CERTIFICATE
 from keel.mesh.node.store import Node, others
-from keel.outcome import StepResult, Waiting, done, nothing, waits
 from keel.ports import Host
-from keel.types import NAME_DOMAIN, SigningKey
+from keel.results.errors import Refused
+from keel.results.outcome import StepResult, Waiting, done, nothing, waits
+from keel.values.types import NAME_DOMAIN, SigningKey
 
 
 def renew(state: State) -> StepResult:

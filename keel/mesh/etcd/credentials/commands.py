@@ -7,8 +7,6 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from keel import rule_names
-from keel.errors import EtcdError, PkiRejected, Refused
 from keel.mesh.etcd.ca import renew
 from keel.mesh.etcd.credentials import (
     gate as credential_gate,
@@ -26,11 +24,13 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import Member
 from keel.mesh.node import self_record, store
 from keel.mesh.node.store import Node
-from keel.outcome import Plan, Waiting
+from keel.places.unit_names import FAST_TIMER
 from keel.ports import Host
-from keel.record_types import replace
-from keel.types import LOCALHOST
-from keel.unit_names import FAST_TIMER
+from keel.results import rule_names
+from keel.results.errors import EtcdError, PkiRejected, Refused
+from keel.results.outcome import Plan, Waiting
+from keel.values.record_types import replace
+from keel.values.types import LOCALHOST
 
 NEW_DIRECTORY = (
     "name a directory that does not exist yet. If an interrupted run of this command created the"

@@ -15,7 +15,6 @@ import re
 
 from cryptography import x509
 
-from keel.errors import Refused
 from keel.mesh.etcd.credentials import programs as credentials
 from keel.mesh.etcdpki import certs, ledger
 from keel.mesh.etcdstate import files, signer
@@ -23,9 +22,10 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import Direction, SigningRecord
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
-from keel.outcome import Waiting
 from keel.ports import Host
-from keel.record_types import replace
+from keel.results.errors import Refused
+from keel.results.outcome import Waiting
+from keel.values.record_types import replace
 
 COMMAND = "keel mesh etcd credentials"
 READ_FINGERPRINT = "openssl x509 -noout -fingerprint -sha256 -in ca.pem"

@@ -26,8 +26,6 @@ from typing import TypeVar, cast
 
 from cryptography import x509
 
-from keel import rule_names
-from keel.errors import PeerError, PkiRejected, Refused
 from keel.mesh import etcdpki
 from keel.mesh.channel import rpc
 from keel.mesh.etcd.ca import enrol
@@ -42,10 +40,12 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import Member
 from keel.mesh.node import set_aside
 from keel.mesh.node.store import Node
-from keel.outcome import Waiting
 from keel.ports import Host
-from keel.record_types import replace
-from keel.types import NodeName, Secret, SigningKey
+from keel.results import rule_names
+from keel.results.errors import PeerError, PkiRejected, Refused
+from keel.results.outcome import Waiting
+from keel.values.record_types import replace
+from keel.values.types import NodeName, Secret, SigningKey
 
 T = TypeVar("T")
 CERTIFICATE = "cert.pem"

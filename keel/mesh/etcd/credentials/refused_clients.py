@@ -13,17 +13,17 @@ from ipaddress import IPv6Address
 
 from msgspec import Struct
 
-from keel.errors import KeelError
 from keel.mesh.channel import rpc
 from keel.mesh.etcd.ca.health_probe import capable_others
 from keel.mesh.etcdmsg import Ask
 from keel.mesh.etcdstate import files
 from keel.mesh.membership.records import REFUSED_CLIENTS, check_length
 from keel.mesh.node.store import Node
+from keel.places.unit_names import ETCD_UNIT
 from keel.ports import Host, UnitState
-from keel.record_types import replace
-from keel.types import LOCALHOST
-from keel.unit_names import ETCD_UNIT
+from keel.results.errors import KeelError
+from keel.values.record_types import replace
+from keel.values.types import LOCALHOST
 
 MAX_LINES = 2000  # the newest lines about failed handshakes
 MAX_CLIENTS = 20  # for each member

@@ -12,8 +12,8 @@ from keel.mesh.etcdpki import ledger
 from keel.mesh.etcdstate import files
 from keel.mesh.membership.members import Member, list_names
 from keel.mesh.node.store import Node
-from keel.outcome import Plan
 from keel.ports import Host
+from keel.results.outcome import Plan
 
 
 class _Kind(Enum):

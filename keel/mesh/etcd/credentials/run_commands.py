@@ -10,15 +10,15 @@ Invariants:
 * A failed command is repeated after RETRY_SECONDS, however often passes run.
 """
 
-from keel.errors import DeadlinePassed, KeelError, Refused
 from keel.mesh.etcd.credentials import programs, turns
 from keel.mesh.etcd.credentials.turns import COMMAND_SECONDS, SETTLE_SECONDS, Failure, Stage
 from keel.mesh.etcdstate.state import State
 from keel.mesh.node import launcher
 from keel.mesh.node.store import Node
-from keel.outcome import StepResult, Waiting, done, nothing, waits
 from keel.ports import Host, attempts
-from keel.record_types import replace
+from keel.results.errors import DeadlinePassed, KeelError, Refused
+from keel.results.outcome import StepResult, Waiting, done, nothing, waits
+from keel.values.record_types import replace
 
 PASS_SECONDS = 3.0  # A pass waits this long, which is enough for a reload.
 POLL_SECONDS = 0.25

@@ -15,8 +15,6 @@ Invariants:
 from collections.abc import Mapping
 from datetime import datetime, timedelta
 
-from keel import rule_names
-from keel.errors import PkiRejected, Refused
 from keel.mesh import etcdpki
 from keel.mesh.etcd.ca import revocation, signing
 from keel.mesh.etcdmsg import RevokeAnswer, credentialmessages as messages, verifygrants
@@ -37,7 +35,9 @@ from keel.mesh.membership.members import Member
 from keel.mesh.node import store, units
 from keel.mesh.node.store import Node
 from keel.ports import Host
-from keel.types import SigningKey
+from keel.results import rule_names
+from keel.results.errors import PkiRejected, Refused
+from keel.values.types import SigningKey
 
 MAX_NAMES = 8  # programs per member
 MAX_UNEXPIRED = 128  # certificates per member, including revoked ones

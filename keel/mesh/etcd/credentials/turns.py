@@ -20,7 +20,7 @@ from enum import StrEnum
 
 from msgspec import Struct
 
-from keel import codec
+from keel.formats import codec
 from keel.mesh.channel import rpc
 from keel.mesh.etcd.credentials import programs
 from keel.mesh.etcdmsg import PROBE_SECONDS, Ask
@@ -29,10 +29,10 @@ from keel.mesh.membership.members import Member
 from keel.mesh.membership.records import COMMANDS
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
-from keel.outcome import Waiting
 from keel.ports import Host
-from keel.record_types import replace
-from keel.types import NodeName, SigningKey
+from keel.results.outcome import Waiting
+from keel.values.record_types import replace
+from keel.values.types import NodeName, SigningKey
 
 COMMAND_SECONDS = 300.0
 """By default systemd gives a unit 90 s to stop, as long again after SIGKILL, and 90 s to start."""

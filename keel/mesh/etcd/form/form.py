@@ -22,8 +22,6 @@ Invariants:
 
 from collections.abc import Iterable, Mapping, Sequence
 
-from keel import rule_names
-from keel.errors import KeelError, LockHeld, PeerError, Refused, after_change
 from keel.mesh.channel import broadcast, rpc
 from keel.mesh.channel.messages import Answered
 from keel.mesh.etcd.ca import enrol, health_probe, signing
@@ -43,10 +41,12 @@ from keel.mesh.node import clock_check, removed, self_record, spec_file, store, 
 from keel.mesh.node.store import Node, others
 from keel.mesh.reconcile import tend
 from keel.mesh.wireguard.wgconf import FULL_PACKET
-from keel.outcome import Done, Incomplete, Plan, Result
 from keel.ports import Host
-from keel.record_types import replace
-from keel.types import SigningKey
+from keel.results import rule_names
+from keel.results.errors import KeelError, LockHeld, PeerError, Refused, after_change
+from keel.results.outcome import Done, Incomplete, Plan, Result
+from keel.values.record_types import replace
+from keel.values.types import SigningKey
 
 ROOT_CREATED = "etcd/root g1 created"  # programs match this entry of `changed`
 ROOT_FILES = ("intermediate", "leaf", "trust.pem", "crl.der", "holder", "grants.jsonl", "roots")

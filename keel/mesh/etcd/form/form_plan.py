@@ -20,15 +20,15 @@ from ipaddress import IPv6Address
 
 from msgspec import Struct
 
-from keel import rule_names
-from keel.errors import Refused
 from keel.mesh.etcd.local import series
 from keel.mesh.etcdmsg import ProbeAnswer
 from keel.mesh.etcdpki.certs import Serial
 from keel.mesh.etcdstate import Stage
 from keel.mesh.etcdstate.bootstraps import BOOTSTRAP_SIZE
-from keel.outcome import Plan, Waiting
-from keel.types import Capability, Fingerprint, FormationId, SigningKey
+from keel.results import rule_names
+from keel.results.errors import Refused
+from keel.results.outcome import Plan, Waiting
+from keel.values.types import Capability, Fingerprint, FormationId, SigningKey
 
 AGAIN = "then run this command again"
 MAKE_CAPABLE = (

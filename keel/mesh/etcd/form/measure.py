@@ -5,8 +5,8 @@ from collections.abc import Iterable, Sequence
 from ipaddress import IPv6Address
 from pathlib import Path
 
-from keel import VERSION, codec
-from keel.errors import PeerError
+from keel import VERSION
+from keel.formats import codec
 from keel.mesh.channel import broadcast, rpc
 from keel.mesh.channel.handler_types import Request
 from keel.mesh.channel.messages import Answered
@@ -19,10 +19,11 @@ from keel.mesh.membership.members import Member, short_list
 from keel.mesh.membership.trust_store import may_ask
 from keel.mesh.node import clock_skew, self_record
 from keel.mesh.node.store import Node, others
+from keel.places.unit_names import ETCD_UNIT
 from keel.ports import CHANNEL_PORT, Host
 from keel.ports.local_etcd import DataState, ForeignEtcd, StrayMember
+from keel.results.errors import PeerError
 from keel.spec.model import Spec
-from keel.unit_names import ETCD_UNIT
 
 LINK_SECONDS = 12.0  # for all test connections together; the channel must respond within 30 s
 HELD_UP_SECONDS = 0.9

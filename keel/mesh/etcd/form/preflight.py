@@ -17,9 +17,9 @@ from keel.mesh.etcdmsg.formmessages import Link, Measured
 from keel.mesh.node.clock_skew import RESTART_NTP
 from keel.mesh.wireguard.wgconf import FULL_PACKET
 from keel.ports.local_etcd import ForeignEtcd
-from keel.record_types import replace
 from keel.spec.model import MIN_MTU
-from keel.types import parse_version
+from keel.values.record_types import replace
+from keel.values.types import parse_version
 
 ROUND_TRIP_SECONDS = 0.5  # an election takes several round trips; ten fit into its timeout
 HELD_UP_SHARE = 0.25

@@ -18,10 +18,10 @@ from pathlib import Path
 from keel.mesh.etcd.errors import corrupt_members
 from keel.mesh.etcd.local import data_hash
 from keel.mesh.etcdstate import Cluster, files
+from keel.places.unit_names import ETCD_UNIT
 from keel.ports import Host
 from keel.ports.etcd import EtcdStatus
-from keel.types import LOCALHOST
-from keel.unit_names import ETCD_UNIT
+from keel.values.types import LOCALHOST
 
 CORRUPT = "corrupt"
 DIVERGED = "diverged"  # See keel.mesh.etcd.cluster.divergence.

@@ -20,8 +20,7 @@ from contextlib import suppress
 from ipaddress import IPv6Address
 from pathlib import Path
 
-from keel import codec
-from keel.errors import DiskTrouble, EtcdError
+from keel.formats import codec
 from keel.mesh.channel import rpc
 from keel.mesh.channel.handler_types import Request
 from keel.mesh.channel.worker_api import MAX_ANSWER_BYTES, WorkerRequest
@@ -39,11 +38,12 @@ from keel.mesh.etcdmsg import PROBE_SECONDS, Ask
 from keel.mesh.membership.members import Member, join_names
 from keel.mesh.membership.records import DATA_COPY
 from keel.mesh.node.store import Node
-from keel.outcome import Waiting
+from keel.places.unit_names import ETCD_UNIT
 from keel.ports import Host, UnitState
 from keel.ports.etcd import Transfers
-from keel.types import LOCALHOST
-from keel.unit_names import ETCD_UNIT
+from keel.results.errors import DiskTrouble, EtcdError
+from keel.results.outcome import Waiting
+from keel.values.types import LOCALHOST
 
 PROGRESS_SECONDS = 120.0  # The log arrives in pieces of 1 MB, which take a minute at 17 kB/s.
 LEAST_LOG_BYTES = 1 << 20  # Every start receives a few entries.

@@ -13,12 +13,12 @@ from contextlib import suppress
 from ipaddress import IPv6Address
 from itertools import combinations
 
-from keel.errors import EtcdError
-from keel.majority import is_majority
 from keel.mesh.etcd.errors import corrupt_members
+from keel.mesh.membership.majority import is_majority
 from keel.ports import Host
 from keel.ports.etcd import DataHash, EtcdMember
-from keel.types import LOCALHOST
+from keel.results.errors import EtcdError
+from keel.values.types import LOCALHOST
 
 HASH_SECONDS = 4.0  # enough to connect and to read 256 MiB
 PATIENT_SECONDS = 12.0  # The member that asks for a recovery waits only 90 s.

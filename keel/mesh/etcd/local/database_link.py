@@ -14,9 +14,9 @@ Invariants:
 from contextlib import suppress
 from pathlib import Path
 
-from keel.errors import DiskTrouble
 from keel.mesh.etcdstate import Cluster, Stage, files
 from keel.ports import Host
+from keel.results.errors import DiskTrouble
 
 PREFIX = "linked-db."
 

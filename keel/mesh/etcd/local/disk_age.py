@@ -31,11 +31,11 @@ from keel.mesh.etcdstate import Stage, files, lost_records, matches
 from keel.mesh.etcdstate.state import State
 from keel.mesh.node import catch_up, clone_watch, self_record, store
 from keel.mesh.node.store import Node
-from keel.outcome import StepResult, done, nothing
 from keel.ports import Host
 from keel.ports.etcd import EtcdStatus
-from keel.record_types import replace
-from keel.types import LOCALHOST
+from keel.results.outcome import StepResult, done, nothing
+from keel.values.record_types import replace
+from keel.values.types import LOCALHOST
 
 COUNT_SECONDS = 3600.0
 

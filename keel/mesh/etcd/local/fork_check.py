@@ -19,15 +19,15 @@ from enum import Enum, auto
 from functools import partial
 from ipaddress import IPv6Address
 
-from keel.errors import EtcdError, KeelError, Refused
-from keel.majority import is_majority
 from keel.mesh.etcd.errors import Cause, cause_of
 from keel.mesh.etcdmsg import PROBE_SECONDS
+from keel.mesh.membership.majority import is_majority
 from keel.mesh.node import units
-from keel.parallel import in_parallel
 from keel.ports import Host
 from keel.ports.etcd import EtcdApi
 from keel.ports.local_etcd import DataProgress
+from keel.ports.parallel import in_parallel
+from keel.results.errors import EtcdError, KeelError, Refused
 
 
 class _Answer(Enum):

@@ -5,12 +5,12 @@ Every sync imports this module, so the module must not import the PKI.
 
 from ipaddress import IPv6Address
 
-from keel.errors import EtcdError
 from keel.mesh.membership.members import quota_of
 from keel.mesh.node import store
 from keel.ports import Host
-from keel.record_types import StateRecord
+from keel.results.errors import EtcdError
 from keel.spec.model import DEFAULT_ELECTION_MS
+from keel.values.record_types import StateRecord
 
 ASK_SECONDS = 3.0  # Short, because an etcd that hangs delays a start by this time.
 

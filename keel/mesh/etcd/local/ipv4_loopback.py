@@ -9,13 +9,13 @@ Invariants:
   taken port never keeps a member from voting.
 """
 
-from keel.errors import Refused
 from keel.mesh.etcd.ids import CLIENT_PORT
 from keel.mesh.etcd.local import in_use
 from keel.mesh.etcdconf.envfile import IPV4_LISTENER
 from keel.ports import Host
-from keel.record_types import replace
+from keel.results.errors import Refused
 from keel.spec.model import Etcd, Spec, Switch
+from keel.values.record_types import replace
 
 TAKEN = "etcd-port-taken"
 FREE_THE_PORT = "stop that program, or set etcd.ipv4_loopback to off. Then run `keel spec apply`"

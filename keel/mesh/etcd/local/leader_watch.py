@@ -5,11 +5,11 @@ The first tend saves etcd's data, and the second compares that data with the oth
 process runs this watch.
 """
 
-from keel.errors import EtcdError
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.node import units
 from keel.ports import Deadline, Host
-from keel.types import LOCALHOST
+from keel.results.errors import EtcdError
+from keel.values.types import LOCALHOST
 
 CHECK_SECONDS = 1.0
 IDLE_SECONDS = 10.0  # between two requests to an etcd that has a leader

@@ -20,9 +20,7 @@ from contextlib import suppress
 
 from msgspec import Struct
 
-from keel import codec, rule_names
-from keel.errors import EtcdError, KeelError, PeerError, Refused
-from keel.majority import is_majority
+from keel.formats import codec
 from keel.mesh.channel import rpc
 from keel.mesh.channel.handler_types import Request
 from keel.mesh.channel.worker_api import MAX_ANSWER_BYTES, WorkerRequest
@@ -30,16 +28,19 @@ from keel.mesh.etcd.local import disk_age, start_order, status as local_status, 
 from keel.mesh.etcd.local.start_order import AskLogEnd, Gap, LogReport, Turn
 from keel.mesh.etcdmsg import PROBE_SECONDS
 from keel.mesh.etcdstate.learnerlog import EtcdHealth
+from keel.mesh.membership.majority import is_majority
 from keel.mesh.membership.members import Member, list_names
 from keel.mesh.membership.records import LOG_END
 from keel.mesh.node import store
-from keel.parallel import in_parallel
+from keel.places.unit_names import ETCD_UNIT
 from keel.ports import Host, attempts
 from keel.ports.etcd import EtcdApi
 from keel.ports.local_etcd import DataProgress
-from keel.record_types import replace
-from keel.types import EtcdMemberId, SigningKey
-from keel.unit_names import ETCD_UNIT
+from keel.ports.parallel import in_parallel
+from keel.results import rule_names
+from keel.results.errors import EtcdError, KeelError, PeerError, Refused
+from keel.values.record_types import replace
+from keel.values.types import EtcdMemberId, SigningKey
 
 ASK_SECONDS = 60.0  # A slow machine must first start its worker.
 MAX_QUEUED = 64  # A member that is replaced returns with another ID.

@@ -16,8 +16,8 @@ Invariants:
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.node import clone_watch
 from keel.mesh.node.store import Node
-from keel.outcome import Waiting
 from keel.ports import Host
+from keel.results.outcome import Waiting
 
 WHAT = "the start of etcd"
 IS_COPY = Waiting(

@@ -15,7 +15,6 @@ import contextlib
 from collections.abc import Collection, Iterable, Mapping
 from ipaddress import IPv6Address
 
-from keel.errors import EtcdError, Refused
 from keel.mesh.channel import rpc
 from keel.mesh.etcd.local import in_use, quota_policy, status as local_status
 from keel.mesh.etcdmsg import PROBE, PROBE_SECONDS, Probe, ProbeAnswer, savereceived
@@ -23,11 +22,12 @@ from keel.mesh.etcdstate import RecordState
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import Member, quota_of, stated_quota_of
 from keel.mesh.node import space_sample, store, unit_quota, units
-from keel.outcome import Waiting
 from keel.ports import Host
 from keel.ports.etcd import EtcdStatus
 from keel.ports.local_etcd import DataState
-from keel.record_types import StateRecord
+from keel.results.errors import EtcdError, Refused
+from keel.results.outcome import Waiting
+from keel.values.record_types import StateRecord
 
 TOO_SMALL = "quota-too-small"
 HERE = "this node"

@@ -12,7 +12,7 @@ Invariants:
 
 from collections.abc import Iterable
 
-from keel.remedy import join_names
+from keel.results.remedy import join_names
 from keel.spec.model import DEFAULT_QUOTA_MB, MAX_QUOTA_MB, MIN_QUOTA_MB
 
 ROOMY_PERCENT = 50  # keel lowers a quota by itself only if the database then stays below this.

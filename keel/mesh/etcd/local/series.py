@@ -4,8 +4,8 @@ Invariant: no upgrade and no new member uses another series. A member that alrea
 series is not stopped, and can recover its data.
 """
 
-from keel.errors import Refused
-from keel.types import parse_version
+from keel.results.errors import Refused
+from keel.values.types import parse_version
 
 Version = tuple[int, ...]
 

@@ -4,7 +4,6 @@ from collections.abc import Callable, Mapping
 
 from cryptography import x509
 
-from keel.errors import Refused
 from keel.mesh import etcdconf, etcdpki, etcdstate
 from keel.mesh.etcd.local import (
     corruption,
@@ -28,15 +27,16 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import shared_election_ms
 from keel.mesh.node import clock_check, self_record, spec_file, store
 from keel.mesh.node.store import Node
-from keel.outcome import Plan, Waiting
+from keel.places.unit_names import ETCD_UNIT
 from keel.ports import Host, UnitState
 from keel.ports.etcd import EtcdStatus
 from keel.ports.local_etcd import DataState
-from keel.record_types import replace
+from keel.results.errors import Refused
+from keel.results.outcome import Plan, Waiting
 from keel.spec import etcd_overrides
 from keel.spec.model import Etcd, Overlay, Spec, Switch
-from keel.types import Secret
-from keel.unit_names import ETCD_UNIT
+from keel.values.record_types import replace
+from keel.values.types import Secret
 
 MAX_STEPS = 16  # more than a bootstrap needs; keeps a faulty plan from looping forever
 

@@ -33,8 +33,7 @@ from ipaddress import IPv6Address
 
 from msgspec import Struct, field
 
-from keel import codec
-from keel.errors import DeadlinePassed, DiskTrouble, EtcdError, PkiRejected, Refused, StateCorrupt
+from keel.formats import codec
 from keel.mesh import etcdconf
 from keel.mesh.etcd.ids import CLIENT_PORT
 from keel.mesh.etcd.local import (
@@ -58,15 +57,23 @@ from keel.mesh.etcdstate import Cluster, RecordState, Stage, files, matches
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import Member
 from keel.mesh.node import store, unit_quota
-from keel.parallel import in_parallel
+from keel.places.unit_names import ETCD_UNIT
 from keel.ports import Host, UnitState, attempts
 from keel.ports.etcd import EtcdAt, EtcdMember
 from keel.ports.local_etcd import DataState
-from keel.record_types import replace
+from keel.ports.parallel import in_parallel
+from keel.results.errors import (
+    DeadlinePassed,
+    DiskTrouble,
+    EtcdError,
+    PkiRejected,
+    Refused,
+    StateCorrupt,
+)
 from keel.spec import etcd_overrides
 from keel.spec.model import Etcd, Switch
-from keel.types import Secret
-from keel.unit_names import ETCD_UNIT
+from keel.values.record_types import replace
+from keel.values.types import Secret
 
 ADDRESS_SECONDS = 60.0  # At a boot, the mesh address may appear after etcd's unit has started.
 AWAITED_SECONDS = 20.0

@@ -29,8 +29,8 @@ from collections.abc import Collection, Iterator, Mapping
 
 from msgspec import Struct
 
-from keel.majority import is_majority
-from keel.types import EtcdMemberId, SigningKey
+from keel.mesh.membership.majority import is_majority
+from keel.values.types import EtcdMemberId, SigningKey
 
 TURN_SECONDS = 120.0
 """A voter's etcd runs within this time after its last request, and then reports that itself."""

@@ -30,8 +30,6 @@ from ipaddress import IPv6Address
 from cryptography import x509
 from msgspec import Struct, field
 
-from keel import rule_names
-from keel.errors import PkiRejected, Refused
 from keel.mesh.etcd.local import data_identity
 from keel.mesh.etcd.local.plan import DATA_LOST, DATA_MISSING, NO_REPLY, UNMARKED
 from keel.mesh.etcdmsg import ClusterRecord
@@ -40,8 +38,10 @@ from keel.mesh.etcdpki.chain import check_credential
 from keel.mesh.etcdpki.profile import CertificateKind
 from keel.mesh.etcdstate import Cluster, Marker, RecordState, Stage, marker_for, matches
 from keel.mesh.node.clock_skew import RESTART_NTP
-from keel.outcome import Waiting
 from keel.ports.local_etcd import DataIdentity, DataState
+from keel.results import rule_names
+from keel.results.errors import PkiRejected, Refused
+from keel.results.outcome import Waiting
 
 RESTORED = (
     "if you have the newer disk, boot from it and run `keel mesh etcd tend`. Otherwise run"

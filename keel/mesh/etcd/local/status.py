@@ -4,19 +4,19 @@ from ipaddress import IPv6Address
 
 from msgspec import Struct
 
-from keel import rule_names
-from keel.errors import EtcdError, Refused
 from keel.mesh.etcd import ids as etcd_ids
 from keel.mesh.etcd.errors import NAMELESS, Cause, GrpcCode, cause_of, corrupt_members
 from keel.mesh.etcd.local import data_hash, work
 from keel.mesh.etcdstate import files, numbered
 from keel.mesh.etcdstate.learnerlog import EtcdHealth
 from keel.mesh.node import self_record, spec_file, store
+from keel.places.unit_names import ETCD_UNIT
 from keel.ports import Host, attempts
 from keel.ports.etcd import EtcdStatus
-from keel.record_types import replace
-from keel.types import LOCALHOST, EtcdMemberId, parse_version
-from keel.unit_names import ETCD_UNIT
+from keel.results import rule_names
+from keel.results.errors import EtcdError, Refused
+from keel.values.record_types import replace
+from keel.values.types import LOCALHOST, EtcdMemberId, parse_version
 
 STATUS_SECONDS = 5.0
 LIST_SECONDS = 6.0

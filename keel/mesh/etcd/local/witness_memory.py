@@ -9,7 +9,7 @@ from msgspec import Struct
 from keel.mesh.etcd.local.start_order import WITNESS_SECONDS, LogReport, Witness
 from keel.mesh.node import store
 from keel.ports import Host
-from keel.types import SigningKey
+from keel.values.types import SigningKey
 
 
 class Memory(Struct, frozen=True, kw_only=True):

@@ -17,12 +17,12 @@ Invariants:
 
 from contextlib import suppress
 
-from keel.errors import EtcdError
 from keel.mesh.etcd.local import in_use
 from keel.mesh.node import last_pass
 from keel.ports import Host
 from keel.ports.etcd import EtcdApi, EtcdStatus
-from keel.types import LOCALHOST
+from keel.results.errors import EtcdError
+from keel.values.types import LOCALHOST
 
 RECENT_SECONDS = 90.0  # The sync renews the evidence every minute.
 TEST_SECONDS = 5.0  # Another member may be waiting for the result.

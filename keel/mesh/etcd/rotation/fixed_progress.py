@@ -3,7 +3,7 @@
 from contextlib import AbstractContextManager
 
 from keel.ports import Console, Host
-from keel.record_types import replace
+from keel.values.record_types import replace
 
 
 class _FixedConsole:

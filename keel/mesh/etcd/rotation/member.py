@@ -19,7 +19,6 @@ from ipaddress import IPv6Address
 from cryptography import x509
 from msgspec import Struct
 
-from keel.errors import EtcdError, PkiRejected, Refused
 from keel.mesh.channel import rpc
 from keel.mesh.channel.handler_types import Request
 from keel.mesh.etcd.ca import renew
@@ -37,8 +36,9 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import ROTATION, Direction, SigningRecord
 from keel.mesh.node import store, units
 from keel.mesh.node.store import Node
-from keel.outcome import StepResult, Waiting, done, nothing, waits
 from keel.ports import Deadline, Host
+from keel.results.errors import EtcdError, PkiRejected, Refused
+from keel.results.outcome import StepResult, Waiting, done, nothing, waits
 
 WHAT = "the rotation of etcd's root"
 OTHER_ROOTS = "the running etcd has not loaded the current roots"

@@ -18,9 +18,9 @@ from keel.mesh.etcdstate.signer import roots, signer_member
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import ROTATION_PHASE, SigningRecord
 from keel.mesh.node import store
-from keel.outcome import Waiting
 from keel.ports import Host
-from keel.types import SigningKey
+from keel.results.outcome import Waiting
+from keel.values.types import SigningKey
 
 
 class PhaseAnswer(Struct, frozen=True, kw_only=True):

@@ -19,7 +19,7 @@ from enum import StrEnum
 from msgspec import Struct
 
 from keel.mesh.membership.records import Direction, SigningRecord
-from keel.outcome import Waiting
+from keel.results.outcome import Waiting
 
 COPY = "the recovery copy"  # the subject of the wait for a copy of the new root's key
 OPERATOR = "you to replace exported certificates"  # follows "waiting for"

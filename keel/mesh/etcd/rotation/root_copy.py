@@ -11,7 +11,6 @@ Invariants:
 from contextlib import suppress
 from pathlib import Path
 
-from keel.errors import StateCorrupt
 from keel.mesh.etcd.rotation.phases import COPY
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import signer
@@ -20,8 +19,9 @@ from keel.mesh.membership.members import Member
 from keel.mesh.membership.records import RecoveryKey
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
-from keel.outcome import Waiting
 from keel.ports import Host
+from keel.results.errors import StateCorrupt
+from keel.results.outcome import Waiting
 
 
 def keepers(node: Node) -> list[Member]:

@@ -24,8 +24,6 @@ from contextlib import contextmanager, suppress
 from datetime import timedelta
 from pathlib import Path
 
-from keel import rule_names
-from keel.errors import KeelError, PeerError, Refused
 from keel.mesh.channel import broadcast, rpc
 from keel.mesh.etcd.backup import daily
 from keel.mesh.etcd.ca import health_probe, revocation, signing
@@ -48,10 +46,12 @@ from keel.mesh.membership.records import ROTATION, Direction, SigningRecord
 from keel.mesh.node import store, units
 from keel.mesh.node.store import Node
 from keel.mesh.wireguard import commit_confirm
-from keel.outcome import Plan, Planned, StepResult, Waiting, done, nothing, waits
 from keel.ports import Host
-from keel.record_types import replace
-from keel.remedy import Case, Remedy, run, when
+from keel.results import rule_names
+from keel.results.errors import KeelError, PeerError, Refused
+from keel.results.outcome import Plan, Planned, StepResult, Waiting, done, nothing, waits
+from keel.results.remedy import Case, Remedy, run, when
+from keel.values.record_types import replace
 
 FAST_RETRY_FOR = timedelta(days=1)  # after that, retries come every five minutes, not seconds
 RESUMES_FOR = timedelta(minutes=10)

@@ -21,8 +21,6 @@ Invariants:
 
 from collections.abc import Collection, Container, Iterable, Mapping
 
-from keel.errors import EtcdError, PkiRejected, Refused
-from keel.majority import is_majority
 from keel.mesh.channel import rpc
 from keel.mesh.etcd.ca import renew, revocation, signing, stale_signer
 from keel.mesh.etcd.ca.health_probe import ask, capable_others, probe
@@ -41,15 +39,17 @@ from keel.mesh.etcdstate import Restored, Stage, files, lost_records
 from keel.mesh.etcdstate.remedies import add_key
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import commands
+from keel.mesh.membership.majority import is_majority
 from keel.mesh.membership.members import Member, list_names
 from keel.mesh.membership.records import Direction
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
-from keel.outcome import StepResult, Waiting, done, nothing, waits
 from keel.ports import Host
-from keel.record_types import replace
-from keel.remedy import Case, Remedy, run, when
-from keel.types import SigningKey
+from keel.results.errors import EtcdError, PkiRejected, Refused
+from keel.results.outcome import StepResult, Waiting, done, nothing, waits
+from keel.results.remedy import Case, Remedy, run, when
+from keel.values.record_types import replace
+from keel.values.types import SigningKey
 
 WHAT = "the signing of certificates"
 NEEDS_MAJORITY = (

@@ -26,8 +26,7 @@ from typing import NoReturn
 
 from msgspec import Struct, structs
 
-from keel import codec, rule_names
-from keel.errors import BadSignature, BadValue, Refused
+from keel.formats import codec
 from keel.mesh.channel import broadcast
 from keel.mesh.etcd.ca import health_probe, signing, stale_signer
 from keel.mesh.etcd.signer import (
@@ -52,9 +51,11 @@ from keel.mesh.membership.records import Direction
 from keel.mesh.node import removed, self_record, store, units
 from keel.mesh.node.store import Node
 from keel.ports import Host
-from keel.remedy import Case, Remedy, run, when
-from keel.text_input import UnreadableFile, read_file
-from keel.types import Fingerprint, MeshId, Secret, SigningKey, parse_hex
+from keel.results import rule_names
+from keel.results.errors import BadSignature, BadValue, Refused
+from keel.results.remedy import Case, Remedy, run, when
+from keel.text.text_input import UnreadableFile, read_file
+from keel.values.types import Fingerprint, MeshId, Secret, SigningKey, parse_hex
 
 MAGIC = b"keel signer 1 "  # followed by the mesh's ID, a newline and the ciphertext
 KEY_WITHIN = timedelta(days=7)

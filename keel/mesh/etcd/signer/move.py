@@ -25,8 +25,7 @@ from collections.abc import Callable
 
 from msgspec import Struct
 
-from keel import codec, rule_names
-from keel.errors import BadSignature, BadValue, PeerError, Refused, after_change
+from keel.formats import codec
 from keel.mesh.channel import broadcast, rpc
 from keel.mesh.channel.handler_types import Request
 from keel.mesh.etcd.ca import signing
@@ -39,8 +38,10 @@ from keel.mesh.membership.key_pairs import seal, unseal
 from keel.mesh.membership.members import Member
 from keel.mesh.node import store, units
 from keel.mesh.node.store import Node
-from keel.outcome import Waiting
 from keel.ports import Host
+from keel.results import rule_names
+from keel.results.errors import BadSignature, BadValue, PeerError, Refused, after_change
+from keel.results.outcome import Waiting
 
 HAND_OVER = "hand-over"
 SIGN_ON = "sign-on"

@@ -6,7 +6,6 @@ from pathlib import Path
 
 from cryptography import x509
 
-from keel.errors import Refused
 from keel.mesh import etcdpki
 from keel.mesh.etcd.credentials import programs as credentials
 from keel.mesh.etcd.credentials.commands import NEW_DIRECTORY, stage_directory
@@ -18,7 +17,8 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.addressing import address_of
 from keel.mesh.node import clock_check, store
 from keel.ports import Host
-from keel.types import Secret
+from keel.results.errors import Refused
+from keel.values.types import Secret
 
 OFFLINE_LIFE = timedelta(days=7)  # short, because no ledger lists the certificate to revoke it
 

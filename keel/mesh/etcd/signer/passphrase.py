@@ -13,9 +13,9 @@ import locale
 import re
 import unicodedata
 
-from keel.errors import Refused, UsageError
-from keel.text_input import decode_text
-from keel.types import Secret
+from keel.results.errors import Refused, UsageError
+from keel.text.text_input import decode_text
+from keel.values.types import Secret
 
 MIN_CHARACTERS = 12
 MAX_CHARACTERS = 64 * 1024  # the rest of a longer line is ignored

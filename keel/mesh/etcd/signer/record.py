@@ -19,8 +19,6 @@ from collections.abc import Iterable
 
 from cryptography import x509
 
-from keel import rule_names
-from keel.errors import Internal, Refused
 from keel.mesh.etcd.ca import signing
 from keel.mesh.etcd.signer import state as signer_state, succession
 from keel.mesh.etcd.signer.succession import find_newer as find_newer
@@ -38,8 +36,10 @@ from keel.mesh.membership.records import (
 )
 from keel.mesh.node import store, units
 from keel.mesh.node.store import Node
-from keel.outcome import StepResult, done, nothing
 from keel.ports import Host
+from keel.results import rule_names
+from keel.results.errors import Internal, Refused
+from keel.results.outcome import StepResult, done, nothing
 
 MAX_SUCCESSOR_LEAD = 1000  # epochs; a rotation uses at most four
 SKIPPED_EPOCHS = 16  # more than a signer uses while it reaches only a few members (R3)

@@ -21,8 +21,7 @@ from pathlib import Path
 
 from msgspec import Struct, structs
 
-from keel import codec, rule_names
-from keel.errors import PkiRejected, Refused, StateCorrupt
+from keel.formats import codec
 from keel.mesh.etcd.ca import stale_signer
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdpki.ledger import Ledger, read_ledger, readable_lines
@@ -32,7 +31,9 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import SignerCopy
 from keel.mesh.node.store import Node
 from keel.ports import Host
-from keel.types import MeshId, RecordHash, Secret, SigningKey
+from keel.results import rule_names
+from keel.results.errors import PkiRejected, Refused, StateCorrupt
+from keel.values.types import MeshId, RecordHash, Secret, SigningKey
 
 MAX_BYTES = 96 << 20  # room for a ledger of 64 MiB in base64
 STAGED_FOR = timedelta(hours=1)

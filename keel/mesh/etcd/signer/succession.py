@@ -17,8 +17,6 @@ from contextlib import suppress
 
 from msgspec import Struct
 
-from keel import rule_names
-from keel.errors import BadValue, PkiRejected, Refused
 from keel.mesh.channel import rpc
 from keel.mesh.etcd.ca.stale_signer import TELL, TELL_SECONDS
 from keel.mesh.etcdmsg import Tell, TellAnswer, savereceived, verifygrants
@@ -31,7 +29,9 @@ from keel.mesh.membership.members import Member
 from keel.mesh.membership.records import KeyRemoval, SignerRecord, SigningRecord
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
-from keel.types import Fingerprint, SigningKey
+from keel.results import rule_names
+from keel.results.errors import BadValue, PkiRejected, Refused
+from keel.values.types import Fingerprint, SigningKey
 
 
 class Published(Struct, frozen=True, kw_only=True):

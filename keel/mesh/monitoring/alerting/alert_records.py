@@ -11,8 +11,8 @@ from keel.mesh.monitoring.problems.catalog import entry_of
 from keel.mesh.monitoring.problems.codes import Code
 from keel.mesh.monitoring.problems.problem import Scope, Severity
 from keel.mesh.node import tend_steps
-from keel.record_types import StateRecord
-from keel.remedy import NextCommand
+from keel.results.remedy import NextCommand
+from keel.values.record_types import StateRecord
 
 JOURNAL = "journal"  # This channel always exists.
 NOT_SENT_KEY = (Code.ETCD_FAILED, tend_steps.ALERTS.name)  # The alert about a channel that fails.

@@ -29,7 +29,7 @@ from keel.mesh.monitoring.alerting.alert_records import (
 )
 from keel.mesh.monitoring.problems.codes import Code
 from keel.mesh.monitoring.problems.problem import TOGETHER, Problem, Severity
-from keel.record_types import replace
+from keel.values.record_types import replace
 
 REMIND = timedelta(days=1)
 INTERMITTENT = 3  # A warning with this many episodes is intermittent. A restart causes only one.

@@ -13,7 +13,6 @@ import math
 from collections.abc import Iterable, Sequence
 from datetime import datetime, timedelta
 
-from keel.errors import EtcdError, StateCorrupt
 from keel.mesh.etcd.ids import id_text
 from keel.mesh.etcd.local import work
 from keel.mesh.etcd.local.quota_policy import NEARLY_FULL_PERCENT, percent
@@ -37,9 +36,10 @@ from keel.mesh.node import last_pass, space_sample, store, units
 from keel.mesh.node.store import Node
 from keel.ports import Host
 from keel.ports.etcd import Alarm, EtcdStatus
-from keel.record_types import replace
+from keel.results.errors import EtcdError, StateCorrupt
 from keel.spec.model import Monitor, Spec
-from keel.types import LOCALHOST
+from keel.values.record_types import replace
+from keel.values.types import LOCALHOST
 
 TENDED = "keel_tend_last_success_timestamp_seconds"
 ELECTION_SECONDS = 25.0

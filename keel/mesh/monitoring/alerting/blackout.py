@@ -7,9 +7,9 @@ outage during which it was unreachable.
 from collections.abc import Collection, Iterator
 from datetime import timedelta
 
-from keel.majority import majority_of
 from keel.mesh.channel import rpc
 from keel.mesh.etcdmsg import Ask
+from keel.mesh.membership.majority import majority_of
 from keel.mesh.membership.members import Member, join_names
 from keel.mesh.membership.records import HISTORY
 from keel.mesh.monitoring.alerting import timeline
@@ -22,7 +22,7 @@ from keel.mesh.monitoring.problems.problem import Severity
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
 from keel.ports import Host
-from keel.record_types import replace
+from keel.values.record_types import replace
 
 CODE = "mesh-down"
 ASK_FOR = timedelta(minutes=12)

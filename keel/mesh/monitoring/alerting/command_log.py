@@ -12,8 +12,7 @@ from functools import partial
 
 from msgspec import Struct
 
-from keel import codec
-from keel.errors import Exit, KeelError, StateCorrupt
+from keel.formats import codec
 from keel.mesh.channel import rpc
 from keel.mesh.etcdmsg import Ask
 from keel.mesh.membership import succession
@@ -34,8 +33,9 @@ from keel.mesh.monitoring.alerting import alert_records, notices
 from keel.mesh.monitoring.alerting.alert_watch import load_alerts
 from keel.mesh.node.store import Node, others
 from keel.ports import Host
-from keel.record_types import fields_of
-from keel.types import SigningKey
+from keel.results.errors import Exit, KeelError, StateCorrupt
+from keel.values.record_types import fields_of
+from keel.values.types import SigningKey
 
 TAG = "keel-command"
 MAX_ENTRIES = 100

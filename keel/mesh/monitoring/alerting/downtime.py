@@ -4,7 +4,6 @@ import math
 from contextlib import suppress
 from datetime import datetime, timedelta
 
-from keel.errors import StateCorrupt
 from keel.mesh.monitoring.alerting.alert_records import (
     MAX_HISTORY,
     NOT_RUNNING,
@@ -15,7 +14,8 @@ from keel.mesh.monitoring.alerting.alert_watch import load_alerts
 from keel.mesh.node import last_pass, store
 from keel.mesh.node.store import Node
 from keel.ports import Host
-from keel.record_types import replace
+from keel.results.errors import StateCorrupt
+from keel.values.record_types import replace
 
 
 def note(host: Host, node: Node, *, last_running: datetime | None) -> None:

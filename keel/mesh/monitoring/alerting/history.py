@@ -4,7 +4,6 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import datetime
 
-from keel.errors import StateCorrupt
 from keel.mesh.channel import rpc
 from keel.mesh.channel.handler_types import Request
 from keel.mesh.etcdmsg import Ask
@@ -17,7 +16,8 @@ from keel.mesh.monitoring.alerting.alert_watch import load_alerts
 from keel.mesh.monitoring.alerting.timeline import FORMED, History
 from keel.mesh.node.store import Node, others
 from keel.ports import Host
-from keel.record_types import replace
+from keel.results.errors import StateCorrupt
+from keel.values.record_types import replace
 
 
 def answer(request: Request) -> History:

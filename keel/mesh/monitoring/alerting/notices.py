@@ -32,7 +32,7 @@ from keel.mesh.monitoring.alerting.alert_state import REMIND, siblings, text_of
 from keel.mesh.monitoring.problems.catalog import entry_of
 from keel.mesh.monitoring.problems.codes import Code
 from keel.mesh.monitoring.problems.problem import AT_ONCE, HOLD, TOGETHER, Severity
-from keel.record_types import replace
+from keel.values.record_types import replace
 
 RESOLVED = "resolved: no longer true"
 """Precedes the text of a resolved alert, which still describes the problem in the present tense."""

@@ -26,8 +26,7 @@ from urllib.parse import urlsplit
 
 from msgspec import Struct
 
-from keel import codec
-from keel.errors import AlertFailed, KeelError, Refused
+from keel.formats import codec
 from keel.mesh.etcdstate import Failures
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.announced import LOW_DISK
@@ -58,9 +57,10 @@ from keel.mesh.monitoring.problems.codes import SILENT_MEMBER, Code
 from keel.mesh.monitoring.problems.problem import Problem, Scope, Severity
 from keel.mesh.node import last_pass, store
 from keel.mesh.node.store import Node
-from keel.outcome import Done, Incomplete, Plan, StepResult, done, nothing
+from keel.places.unit_names import ALERT_UNIT
 from keel.ports import Host
-from keel.record_types import replace
+from keel.results.errors import AlertFailed, KeelError, Refused
+from keel.results.outcome import Done, Incomplete, Plan, StepResult, done, nothing
 from keel.spec.model import (
     AlertChannel,
     AppriseChannel,
@@ -69,7 +69,7 @@ from keel.spec.model import (
     Spec,
     WebhookChannel,
 )
-from keel.unit_names import ALERT_UNIT
+from keel.values.record_types import replace
 
 STATUS_INTERVAL_SECONDS = 60.0
 """The minimum time between two checks. Each check pings all members, and passes can be frequent."""

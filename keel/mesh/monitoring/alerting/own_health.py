@@ -5,7 +5,6 @@ The answer has only stored results, so it delays no status.
 
 from contextlib import suppress
 
-from keel.errors import StateCorrupt
 from keel.mesh.channel.handler_types import Request
 from keel.mesh.monitoring.alerting.alert_records import shortened
 from keel.mesh.monitoring.alerting.alert_watch import is_shared, load_alerts
@@ -17,6 +16,7 @@ from keel.mesh.monitoring.problems.codes import Code
 from keel.mesh.monitoring.problems.problem import Severity
 from keel.mesh.reach import reach_exchange
 from keel.ports import Host
+from keel.results.errors import StateCorrupt
 
 
 def role(host: Host) -> Role:

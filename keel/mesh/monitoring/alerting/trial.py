@@ -10,14 +10,14 @@ Invariants:
 
 from contextlib import suppress
 
-from keel.errors import DeadlinePassed, ProcFailed
 from keel.mesh.monitoring.alerting import notify
 from keel.mesh.node import spec_file, store
-from keel.outcome import Done, Incomplete, Plan, Planned
+from keel.places.unit_names import ALERT_UNIT
 from keel.ports import Host
-from keel.record_types import StateRecord, replace
+from keel.results.errors import DeadlinePassed, ProcFailed
+from keel.results.outcome import Done, Incomplete, Plan, Planned
 from keel.spec.model import Spec
-from keel.unit_names import ALERT_UNIT
+from keel.values.record_types import StateRecord, replace
 
 STARTS = 2
 """A start only waits for a run that has already begun, and that run may have missed the request."""

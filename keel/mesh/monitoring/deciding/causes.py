@@ -9,7 +9,6 @@ problem is marked only if that remedy also clears the problem.
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
-from keel import rule_names
 from keel.mesh.monitoring.deciding import clock_warnings, unreachable
 from keel.mesh.monitoring.deciding.disk_warnings import OWN_DISK
 from keel.mesh.monitoring.deciding.etcd_warnings import has_lost_data, why_silent
@@ -19,7 +18,8 @@ from keel.mesh.monitoring.problems.codes import SILENT_MEMBER, Code
 from keel.mesh.monitoring.problems.links import ANY_CODE, When
 from keel.mesh.monitoring.problems.problem import Origin, Problem
 from keel.mesh.node import tend_steps
-from keel.record_types import replace
+from keel.results import rule_names
+from keel.values.record_types import replace
 
 
 def mark(situations: Sequence[Situation]) -> tuple[Problem, ...]:

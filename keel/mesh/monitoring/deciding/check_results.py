@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 from enum import StrEnum
 
-from keel.record_types import StateRecord
+from keel.values.record_types import StateRecord
 
 
 class CheckState(StrEnum):

@@ -3,14 +3,14 @@
 from collections.abc import Iterator
 from datetime import timedelta
 
-from keel.majority import is_majority
+from keel.mesh.membership.majority import is_majority
 from keel.mesh.monitoring.deciding.mesh_report import MemberReport, MeshReport
 from keel.mesh.monitoring.deciding.silent_members import duration
 from keel.mesh.monitoring.problems.catalog import warn
 from keel.mesh.monitoring.problems.codes import Code
 from keel.mesh.monitoring.problems.problem import Problem
 from keel.mesh.node import clock_skew
-from keel.record_types import replace
+from keel.values.record_types import replace
 
 CLOCK_LIMIT = timedelta(seconds=60)
 """Members reject each other's messages at 300 seconds, so the warning comes well before that."""

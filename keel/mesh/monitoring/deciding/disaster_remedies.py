@@ -29,8 +29,8 @@ from keel.mesh.monitoring.deciding.situation import Situation
 from keel.mesh.monitoring.problems.catalog import with_remedy
 from keel.mesh.monitoring.problems.codes import SILENT_MEMBER, SILENT_SITE, Code
 from keel.mesh.monitoring.problems.problem import Problem
-from keel.record_types import replace
-from keel.remedy import Remedy
+from keel.results.remedy import Remedy
+from keel.values.record_types import replace
 
 
 class Row(Struct, frozen=True):

@@ -13,7 +13,7 @@ from keel.mesh.monitoring.deciding.mesh_report import MeshReport
 from keel.mesh.monitoring.problems.catalog import warn, with_remedy
 from keel.mesh.monitoring.problems.codes import Code
 from keel.mesh.monitoring.problems.problem import Problem
-from keel.remedy import Remedy, run
+from keel.results.remedy import Remedy, run
 
 OWN_DISK = "own-disk"  # A value of `Problem.reason`.
 

@@ -22,8 +22,8 @@ from keel.mesh.monitoring.deciding.member_remedies import (
 )
 from keel.mesh.monitoring.deciding.situation import Situation
 from keel.mesh.monitoring.problems.codes import Code
-from keel.record_types import replace
-from keel.remedy import Case, NextCommand, Place, Remark, Remedy, run, when
+from keel.results.remedy import Case, NextCommand, Place, Remark, Remedy, run, when
+from keel.values.record_types import replace
 
 RECOVER = "keel mesh etcd recover"
 RESET = "keel mesh etcd reset"

@@ -7,7 +7,6 @@ from enum import StrEnum
 from cryptography import x509
 from msgspec import Struct
 
-from keel.majority import majority_of
 from keel.mesh.etcd.cluster.listing import MemberList
 from keel.mesh.etcd.cluster.quorum_policy import ClusterMember
 from keel.mesh.etcd.cluster.version_policy import Versions
@@ -15,10 +14,11 @@ from keel.mesh.etcd.local.copy_progress import DataCopy
 from keel.mesh.etcd.rotation.phases import RotationSummary
 from keel.mesh.etcdmsg.credentialmessages import Program
 from keel.mesh.etcdstate import Failure
+from keel.mesh.membership.majority import majority_of
 from keel.mesh.monitoring.problems.catalog import NOT_SENT
-from keel.outcome import Waiting
 from keel.ports.etcd import EtcdStatus
-from keel.types import EtcdClusterId, FormationId, SigningKey
+from keel.results.outcome import Waiting
+from keel.values.types import EtcdClusterId, FormationId, SigningKey
 
 OPERATOR = "the operator"
 UNFINISHED_RESET = Waiting(

@@ -20,8 +20,8 @@ from keel.mesh.monitoring.problems.catalog import note, warn
 from keel.mesh.monitoring.problems.codes import Code
 from keel.mesh.monitoring.problems.problem import Problem, Severity
 from keel.ports.etcd import Alarm
-from keel.record_types import replace
-from keel.remedy import join_names
+from keel.results.remedy import join_names
+from keel.values.record_types import replace
 
 DEFRAGMENT = "run `keel mesh etcd defrag` to release the unused part of the database"
 SHORT_COPY_SECONDS = 60  # Such a copy ends before the operator could act.

@@ -8,7 +8,7 @@ from datetime import datetime, timedelta
 
 from cryptography import x509
 
-from keel import codec, rule_names
+from keel.formats import codec
 from keel.mesh.etcd.cluster.listing import Source, remedy_for
 from keel.mesh.etcd.cluster.quorum_policy import ClusterMember
 from keel.mesh.etcd.cluster.version_policy import Versions
@@ -38,11 +38,12 @@ from keel.mesh.monitoring.problems.catalog import ALARMS, of_failure, warn
 from keel.mesh.monitoring.problems.codes import Code
 from keel.mesh.monitoring.problems.problem import Problem
 from keel.mesh.node import clock_skew
-from keel.outcome import Waiting
 from keel.ports.etcd import Alarm
-from keel.record_types import replace
+from keel.results import rule_names
+from keel.results.outcome import Waiting
 from keel.spec.model import Spec
-from keel.types import Mode, parse_version
+from keel.values.record_types import replace
+from keel.values.types import Mode, parse_version
 
 SAFE_VOTERS = 3  # A smaller cluster tolerates no failure, even if all its voters are healthy.
 LOCAL_CAUSES = frozenset(

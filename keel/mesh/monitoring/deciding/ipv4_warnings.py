@@ -12,9 +12,9 @@ from keel.mesh.monitoring.problems.codes import Code
 from keel.mesh.monitoring.problems.problem import Problem
 from keel.mesh.node import etcd_proxy
 from keel.mesh.wireguard import bridge_survey
-from keel.record_types import replace
+from keel.places.unit_names import ETCD_PROXY_SOCKET
 from keel.spec.model import Spec
-from keel.unit_names import ETCD_PROXY_SOCKET
+from keel.values.record_types import replace
 
 
 def warnings(spec: Spec, mesh: MeshReport) -> Iterator[Problem]:

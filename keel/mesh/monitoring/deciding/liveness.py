@@ -11,8 +11,8 @@ from enum import StrEnum
 from msgspec import Struct
 
 from keel.ports import WgDevice, WgPeerState
-from keel.record_types import StateRecord, replace
-from keel.types import Endpoint, WgKey
+from keel.values.record_types import StateRecord, replace
+from keel.values.types import Endpoint, WgKey
 
 DOWN_SECONDS = 45.0
 """Covers four lost keepalives, and the three handshakes that follow 15 seconds of silence."""

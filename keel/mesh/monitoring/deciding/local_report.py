@@ -8,7 +8,7 @@ from pathlib import Path
 from msgspec import Struct
 
 from keel.mesh.wireguard.bridge_survey import Bridges
-from keel.types import SigningKey
+from keel.values.types import SigningKey
 
 
 class PrivateDirectory(Struct, frozen=True, kw_only=True):

@@ -8,7 +8,7 @@ Invariants:
 from collections.abc import Iterable, Iterator
 from datetime import datetime, timedelta
 
-from keel import codec
+from keel.formats import codec
 from keel.mesh.membership import announced
 from keel.mesh.membership.members import join_names, words_of
 from keel.mesh.membership.records import SelfRecord
@@ -22,8 +22,8 @@ from keel.mesh.monitoring.problems.codes import Code
 from keel.mesh.monitoring.problems.problem import Problem, Severity
 from keel.mesh.node import pending_change as pendingchange
 from keel.mesh.node.snapshot import Node
-from keel.record_types import replace
 from keel.spec.model import Spec
+from keel.values.record_types import replace
 
 RECOVERY_GRACE = timedelta(minutes=10)
 """After a change, the etcd timers need up to five minutes each to publish and to fetch a file."""

@@ -16,8 +16,8 @@ from keel.mesh.monitoring.deciding.situation import Situation
 from keel.mesh.monitoring.problems.catalog import entry_of
 from keel.mesh.monitoring.problems.codes import Code
 from keel.mesh.reach.usable_endpoints import published_endpoints
-from keel.remedy import Case, Place, Remedy, in_short, run, when
-from keel.types import SigningKey
+from keel.results.remedy import Case, Place, Remedy, in_short, run, when
+from keel.values.types import SigningKey
 
 TEND = "keel mesh etcd tend"
 LEAVE = "keel mesh leave"

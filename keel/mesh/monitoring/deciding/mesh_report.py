@@ -6,7 +6,6 @@ from functools import cached_property
 
 from msgspec import Struct
 
-from keel.errors import Refused
 from keel.mesh.membership.members import Member
 from keel.mesh.membership.records import KeyRemoval, Removal, Vote
 from keel.mesh.monitoring.deciding import liveness
@@ -21,7 +20,8 @@ from keel.mesh.reach import tolerance
 from keel.mesh.reach.sites import Site
 from keel.mesh.reach.tolerance import LastPath
 from keel.ports import WgDevice, WgPeerState
-from keel.types import Endpoint, SigningKey
+from keel.results.errors import Refused
+from keel.values.types import Endpoint, SigningKey
 
 THEFT_REMEMBERED = timedelta(days=7)
 """After this time, keel assumes that a removed signer was not stolen."""

@@ -15,8 +15,8 @@ from keel.mesh.monitoring.deciding.mesh_report import MeshReport
 from keel.mesh.monitoring.problems.catalog import note, with_remedy
 from keel.mesh.monitoring.problems.codes import Code
 from keel.mesh.monitoring.problems.problem import Problem, Severity
-from keel.record_types import replace
-from keel.remedy import Remedy, run
+from keel.results.remedy import Remedy, run
+from keel.values.record_types import replace
 
 
 def advice(mesh: MeshReport) -> Iterator[Problem]:

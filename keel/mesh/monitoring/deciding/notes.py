@@ -18,8 +18,8 @@ from keel.mesh.monitoring.problems.catalog import note, with_remedy
 from keel.mesh.monitoring.problems.codes import Code
 from keel.mesh.monitoring.problems.problem import Problem, Severity
 from keel.mesh.reach.tolerance import LinkKind
-from keel.record_types import replace
-from keel.remedy import Case, Remedy, run, when
+from keel.results.remedy import Case, Remedy, run, when
+from keel.values.record_types import replace
 
 USUAL_ELECTIONS = 4
 """In an hour, as in debian/monitoring. A restart of every voter can cause that many."""

@@ -10,8 +10,8 @@ from keel.mesh.monitoring.deciding.mesh_report import MemberReport, MeshReport
 from keel.mesh.monitoring.problems.catalog import warn
 from keel.mesh.monitoring.problems.codes import Code
 from keel.mesh.monitoring.problems.problem import Problem
-from keel.record_types import replace
-from keel.types import split_host_name
+from keel.values.record_types import replace
+from keel.values.types import split_host_name
 
 RECENT_SECONDS = 25.0
 """Two and a half keepalive intervals. One lost packet is normal on a bad link."""

@@ -20,7 +20,7 @@ from keel.mesh.monitoring.problems.codes import SILENT_MEMBER, Code
 from keel.mesh.monitoring.problems.problem import TOGETHER, Problem
 from keel.mesh.reach import site_loss
 from keel.mesh.reach.sites import Site
-from keel.record_types import replace
+from keel.values.record_types import replace
 
 SEPARATOR = ", "  # The subject of both warnings lists the members of the site.
 

@@ -13,7 +13,7 @@ from keel.mesh.monitoring.problems.problem import Problem
 from keel.mesh.reach import site_loss
 from keel.mesh.reach.site_loss import Layout
 from keel.mesh.reach.tolerance import Keys
-from keel.remedy import Remedy
+from keel.results.remedy import Remedy
 
 
 class SiteRow(Struct, frozen=True, kw_only=True):

@@ -8,7 +8,6 @@ from datetime import datetime
 
 from msgspec import Struct
 
-from keel import rule_names
 from keel.mesh.etcd.local import plan as local_plan
 from keel.mesh.invite.fallback import accepts_connections
 from keel.mesh.membership import record_builder, succession
@@ -22,8 +21,9 @@ from keel.mesh.monitoring.problems.codes import SILENT_MEMBER, Code
 from keel.mesh.monitoring.problems.problem import Origin, Problem
 from keel.mesh.node.snapshot import Node
 from keel.mesh.reach.tolerance import LinkKind
-from keel.remedy import Place
-from keel.types import SigningKey
+from keel.results import rule_names
+from keel.results.remedy import Place
+from keel.values.types import SigningKey
 
 IN_CLUSTER = (Role.VOTER, Role.SILENT)
 LOCAL_WAITS = (OPERATOR, local_plan.CLOCK, local_plan.CHANGE)

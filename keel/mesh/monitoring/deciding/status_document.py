@@ -12,7 +12,7 @@ from typing import Literal
 
 from msgspec import Struct, field, to_builtins
 
-from keel import codec
+from keel.formats import codec
 from keel.mesh.etcd.cluster.listing import Source
 from keel.mesh.etcd.cluster.quorum_policy import ClusterMember
 from keel.mesh.etcd.cluster.version_policy import Versions
@@ -42,9 +42,9 @@ from keel.mesh.monitoring.problems.problem import Origin, Problem
 from keel.mesh.node.pending_change import PendingChange
 from keel.mesh.reach.relay_addresses import is_relayed
 from keel.mesh.reach.tolerance import LinkKind
-from keel.record_types import replace
 from keel.spec.model import Spec
-from keel.types import Capability, FormationId, MeshId, Mode
+from keel.values.record_types import replace
+from keel.values.types import Capability, FormationId, MeshId, Mode
 
 SCHEMA = "keel.status/1"
 WARNING_FIELDS = ("code", "severity", "text", "remedy", "next", "caused_by")

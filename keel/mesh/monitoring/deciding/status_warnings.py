@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Iterator
 from datetime import datetime
 
-from keel import codec
+from keel.formats import codec
 from keel.mesh.monitoring.deciding import (
     causes,
     clock_warnings,
@@ -23,8 +23,8 @@ from keel.mesh.monitoring.problems.catalog import warn
 from keel.mesh.monitoring.problems.codes import Code
 from keel.mesh.monitoring.problems.problem import Problem
 from keel.mesh.node.unit_states import owner_remedy
-from keel.record_types import replace
 from keel.spec.model import Spec
+from keel.values.record_types import replace
 
 
 def warnings(spec: Spec, mesh: MeshReport, etcd: EtcdReport, now: datetime) -> tuple[Problem, ...]:

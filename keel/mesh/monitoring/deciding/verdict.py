@@ -22,7 +22,7 @@ from keel.mesh.monitoring.deciding.path_warnings import relay_name
 from keel.mesh.monitoring.problems.catalog import ALARMS
 from keel.mesh.monitoring.problems.problem import Problem, Severity
 from keel.mesh.reach.tolerance import LinkKind
-from keel.record_types import replace
+from keel.values.record_types import replace
 
 
 class Health(StrEnum):

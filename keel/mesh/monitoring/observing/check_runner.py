@@ -18,15 +18,15 @@ from collections.abc import Collection, Iterable
 from functools import partial
 from pathlib import Path
 
-from keel.errors import DeadlinePassed, DiskTrouble, Refused, StateCorrupt
-from keel.foreign_text import as_text
 from keel.mesh.monitoring.deciding.check_results import CheckResult, CheckState
 from keel.mesh.monitoring.observing import checks
 from keel.mesh.monitoring.observing.checks import CheckResults, unknown
 from keel.mesh.node import launcher, store
-from keel.parallel import in_parallel
 from keel.ports import Completed, Host
-from keel.record_types import replace
+from keel.ports.parallel import in_parallel
+from keel.results.errors import DeadlinePassed, DiskTrouble, Refused, StateCorrupt
+from keel.text.foreign_text import as_text
+from keel.values.record_types import replace
 
 TIMEOUT_SECONDS = 30.0
 LOCK_SECONDS = 30.0

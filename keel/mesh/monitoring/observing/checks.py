@@ -11,14 +11,14 @@ Invariants:
 
 import re
 
-from keel.errors import DiskTrouble, ProcFailed
-from keel.foreign_text import as_text
 from keel.mesh.monitoring.deciding.check_results import CheckResult, CheckState
 from keel.mesh.node import store
-from keel.outcome import Row
+from keel.places.unit_names import CHECKS_UNIT
 from keel.ports import Host
-from keel.record_types import StateRecord
-from keel.unit_names import CHECKS_UNIT
+from keel.results.errors import DiskTrouble, ProcFailed
+from keel.results.outcome import Row
+from keel.text.foreign_text import as_text
+from keel.values.record_types import StateRecord
 
 MAX_CHECKS = 32
 OLD_SECONDS = 300.0  # five periods of the sync, which starts the checks

@@ -7,7 +7,6 @@ from ipaddress import IPv6Address
 
 from cryptography import x509
 
-from keel.errors import DiskTrouble, KeelError, Refused, StateCorrupt
 from keel.mesh.etcd.backup import held_copy
 from keel.mesh.etcd.ca import enrol
 from keel.mesh.etcd.cluster import etcd_package, member_list
@@ -60,12 +59,13 @@ from keel.mesh.monitoring.observing import (
 )
 from keel.mesh.node import clock_check, self_record, store
 from keel.mesh.node.store import Node, others
-from keel.outcome import Waiting
 from keel.ports import Host, UnitState
 from keel.ports.etcd import Alarm, EtcdStatus
-from keel.record_types import StateRecord, replace
+from keel.results.errors import DiskTrouble, KeelError, Refused, StateCorrupt
+from keel.results.outcome import Waiting
 from keel.spec.model import DEFAULT_QUOTA_MB
-from keel.types import LOCALHOST, SigningKey
+from keel.values.record_types import StateRecord, replace
+from keel.values.types import LOCALHOST, SigningKey
 
 
 def own_role(host: Host) -> Role:

@@ -10,9 +10,9 @@ Invariants:
 
 from urllib.parse import urlsplit
 
-from keel.errors import AlertFailed
 from keel.mesh.node import last_pass, store
 from keel.ports import Host
+from keel.results.errors import AlertFailed
 from keel.spec.model import Spec
 
 SETTING = "monitor.heartbeat"

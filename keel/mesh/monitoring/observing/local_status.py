@@ -3,7 +3,6 @@
 from collections.abc import Iterator
 from pathlib import Path
 
-from keel.errors import KeelError
 from keel.mesh.etcd.backup import restore_record
 from keel.mesh.invite.files import load_pending_join
 from keel.mesh.monitoring.deciding.local_report import (
@@ -26,6 +25,7 @@ from keel.mesh.node import (
 from keel.mesh.node.store import Node
 from keel.mesh.wireguard import bridge_survey
 from keel.ports import Host
+from keel.results.errors import KeelError
 from keel.spec.model import Spec
 
 MAX_FIREWALL_BYTES = 4 << 20  # A larger /etc/nftables.conf is not checked.

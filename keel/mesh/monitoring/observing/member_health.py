@@ -7,7 +7,6 @@ from collections.abc import Collection
 
 from msgspec import Struct
 
-from keel.foreign_text import as_report_of, as_text
 from keel.mesh.channel import rpc
 from keel.mesh.etcdmsg import Ask
 from keel.mesh.membership.members import Member
@@ -16,6 +15,7 @@ from keel.mesh.node import store
 from keel.mesh.node.store import Node
 from keel.mesh.reach.messages import ReachAnswer
 from keel.ports import Host, Meanwhile
+from keel.text.foreign_text import as_report_of, as_text
 
 MAX_PROBLEMS = 8
 

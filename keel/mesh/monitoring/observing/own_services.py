@@ -6,14 +6,14 @@ exited because it was idle is not started, which would double the time of the st
 
 from collections.abc import Iterable
 
-from keel import rule_names
-from keel.errors import KeelError, PeerError
-from keel.foreign_text import as_text
 from keel.mesh.channel import broadcast
 from keel.mesh.node.store import Node
 from keel.mesh.node.unit_states import OwnUnits
+from keel.places.unit_names import CHANNEL_UNIT, PASSES_SOCKET, PASSES_UNIT
 from keel.ports import Host, UnitState
-from keel.unit_names import CHANNEL_UNIT, PASSES_SOCKET, PASSES_UNIT
+from keel.results import rule_names
+from keel.results.errors import KeelError, PeerError
+from keel.text.foreign_text import as_text
 
 BUSY = ("too-many", rule_names.CHANNEL_BUSY)
 REFUSAL_FOLLOWS = (" failed: ", "Failed to serve ")

@@ -6,7 +6,6 @@ It also finds the reasons for a new root: a removed member with a root's key, or
 from collections.abc import Iterator
 from datetime import datetime, timedelta
 
-from keel.errors import ProcFailed
 from keel.mesh.etcd.rotation import root_copy
 from keel.mesh.etcd.signer.record import SKIPPED_EPOCHS
 from keel.mesh.etcdpki import bundle, certs
@@ -29,7 +28,8 @@ from keel.mesh.monitoring.deciding.mesh_report import (
     was_removed_after,
 )
 from keel.mesh.recovery import files, signer_copy
-from keel.types import SigningKey
+from keel.results.errors import ProcFailed
+from keel.values.types import SigningKey
 
 _ROUNDING = timedelta(seconds=1)  # Two events with the same time may have had either order.
 FETCH_FILES = (

@@ -6,7 +6,6 @@ from datetime import datetime
 
 from msgspec import Struct
 
-from keel.errors import PkiRejected, Refused
 from keel.mesh.channel import broadcast, rpc
 from keel.mesh.etcd.ca.stale_signer import TELL, TELL_SECONDS
 from keel.mesh.etcd.signer import export as signer_export
@@ -16,7 +15,8 @@ from keel.mesh.etcdstate import signer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.node.store import Node, others
 from keel.ports import Host
-from keel.types import SigningKey
+from keel.results.errors import PkiRejected, Refused
+from keel.values.types import SigningKey
 
 
 class SignerView(Struct, frozen=True, kw_only=True):

@@ -5,12 +5,12 @@ between two samples describes the present. The verdict travels in the self recor
 needs no request to learn it.
 """
 
-from keel.errors import EtcdError
 from keel.mesh.node import last_pass, store
 from keel.ports import Host
 from keel.ports.etcd import LogSyncs
-from keel.record_types import StateRecord
-from keel.types import LOCALHOST
+from keel.results.errors import EtcdError
+from keel.values.record_types import StateRecord
+from keel.values.types import LOCALHOST
 
 LEAST_SYNCS = 5
 ASK_SECONDS = 2.0

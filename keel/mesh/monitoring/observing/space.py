@@ -11,7 +11,7 @@ from keel.mesh.node import space_sample, store
 from keel.mesh.node.space_sample import Sample
 from keel.mesh.node.store import Node
 from keel.ports import Host
-from keel.types import LOCALHOST
+from keel.values.types import LOCALHOST
 
 RECORD_BYTES = 1 << 20
 STATE_BYTES = 64 << 20

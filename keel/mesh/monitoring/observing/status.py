@@ -4,7 +4,6 @@ from collections.abc import Collection
 from datetime import timedelta
 from functools import cache, partial
 
-from keel.errors import KeelError, PeerError
 from keel.mesh.channel import broadcast, rpc
 from keel.mesh.channel.exchange import HelloAnswer
 from keel.mesh.channel.messages import Answered
@@ -37,8 +36,9 @@ from keel.mesh.reach import address_book, host_names, last_paths, path_status
 from keel.mesh.reach.current_paths import load_findings
 from keel.mesh.wireguard.wgconf import find_peer
 from keel.ports import Host, Meanwhile, WgDevice
-from keel.record_types import replace
+from keel.results.errors import KeelError, PeerError
 from keel.spec.model import Spec
+from keel.values.record_types import replace
 
 SILENT_PING_SECONDS = 1.5
 """The timeout for a member whose packets have stopped. It covers a handshake on a slow link."""

@@ -2,15 +2,15 @@
 
 from collections.abc import Mapping
 
-from keel.errors import DeadlinePassed, EtcdError, LockHeld, PeerError
 from keel.mesh.etcdstate import Failure
 from keel.mesh.monitoring.problems import doctor_entries, etcd_entries, mesh_entries, note_entries
 from keel.mesh.monitoring.problems.codes import Code
 from keel.mesh.monitoring.problems.problem import Entry, Origin, Problem, warning
 from keel.mesh.node.tend_steps import title_of
 from keel.ports.etcd import Alarm
-from keel.record_types import replace
-from keel.remedy import Remedy
+from keel.results.errors import DeadlinePassed, EtcdError, LockHeld, PeerError
+from keel.results.remedy import Remedy
+from keel.values.record_types import replace
 
 WARNINGS: Mapping[Code, Entry] = {**mesh_entries.ENTRIES, **etcd_entries.ENTRIES}
 CATALOG: Mapping[Code, Entry] = {**WARNINGS, **note_entries.ENTRIES, **doctor_entries.ENTRIES}

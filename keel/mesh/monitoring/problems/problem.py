@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from keel.mesh.monitoring.problems.codes import Code
 from keel.mesh.monitoring.problems.links import Links, When
-from keel.remedy import NextCommand
+from keel.results.remedy import NextCommand
 
 HOLD = timedelta(minutes=5)
 """The usual delay of an alert, so that a restart does not cause one."""

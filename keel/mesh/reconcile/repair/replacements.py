@@ -13,8 +13,7 @@ import contextlib
 from collections.abc import Callable
 from pathlib import Path
 
-from keel import codec
-from keel.errors import Refused, StateCorrupt
+from keel.formats import codec
 from keel.mesh import etcdstate
 from keel.mesh.etcd.ca import stale_signer
 from keel.mesh.etcd.cluster import reset
@@ -25,8 +24,9 @@ from keel.mesh.etcdstate import Cluster, Lived, Restored, Stage, files, lost_rec
 from keel.mesh.etcdstate.state import State
 from keel.mesh.node import catch_up, set_aside, store
 from keel.ports import Host
-from keel.record_types import replace
-from keel.types import Secret
+from keel.results.errors import Refused, StateCorrupt
+from keel.values.record_types import replace
+from keel.values.types import Secret
 
 Rebuild = Callable[[Host, StateCorrupt], bytes | None]
 """Returns the file's new content, or None to remove the file. Raises the error if it cannot."""

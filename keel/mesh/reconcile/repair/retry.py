@@ -4,9 +4,9 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import TypeVar
 
-from keel.errors import StateCorrupt
 from keel.mesh.node import set_aside, store
 from keel.ports import Host
+from keel.results.errors import StateCorrupt
 
 T = TypeVar("T")
 

@@ -3,7 +3,7 @@
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from keel import codec
+from keel.formats import codec
 from keel.mesh.etcd.backup.copy_names import DirectoryRequest
 from keel.ports import Completed
 from keel.system import copy_directory

@@ -4,7 +4,7 @@ import itertools
 
 from keel.mesh.etcd.backup import restore, snapshots
 from keel.ports.etcd import KeyValue
-from keel.types import LOCALHOST
+from keel.values.types import LOCALHOST
 from tests.flow.commands import typed
 
 

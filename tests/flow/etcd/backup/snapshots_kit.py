@@ -2,12 +2,12 @@
 
 import contextlib
 
-from keel.errors import (
-    Refused,
-)
 from keel.mesh.etcd.backup import daily, snapshots
 from keel.mesh.etcdstate.state import State
 from keel.mesh.node import store
+from keel.results.errors import (
+    Refused,
+)
 
 
 def taken(world, name="a"):

@@ -3,7 +3,7 @@
 import pytest
 
 from keel.mesh.etcd.backup import copies
-from keel.record_types import replace
+from keel.values.record_types import replace
 from tests.flow.arranged import given
 from tests.flow.commands import typed
 from tests.flow.doctor.doctor_kit import diagnosis

@@ -13,12 +13,12 @@ import pytest
 
 from keel.cli.etcd import backup as cli_backup
 from keel.entrypoints.command import plan_command
-from keel.errors import BadSignature, BadValue, DeadlinePassed, Exit, Refused
 from keel.mesh.etcd.backup import copies, daily, snapshots
 from keel.mesh.node import tend_steps
 from keel.mesh.reconcile import tend
-from keel.outcome import Result
 from keel.ports import Completed
+from keel.results.errors import BadSignature, BadValue, DeadlinePassed, Exit, Refused
+from keel.results.outcome import Result
 from tests.earlier_release import make_sealing_key
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed

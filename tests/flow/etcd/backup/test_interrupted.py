@@ -5,11 +5,11 @@ import contextlib
 
 import pytest
 
-from keel.errors import EtcdError, ProcFailed, Refused
 from keel.mesh.etcd.backup import daily
-from keel.outcome import Result
+from keel.places.unit_names import BACKUP_UNIT
 from keel.ports import Completed
-from keel.unit_names import BACKUP_UNIT
+from keel.results.errors import EtcdError, ProcFailed, Refused
+from keel.results.outcome import Result
 from tests.flow.arranged import given
 from tests.flow.etcd.backup.snapshots_kit import step, taken
 from tests.flow.growing import three_in_a_cluster

@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from keel.cli.etcd import restore as cli_restore
-from keel.errors import EtcdError, LockHeld, Refused
 from keel.mesh.etcd.backup import restore, retention, snapshots
 from keel.ports.etcd import KeyValue
+from keel.results.errors import EtcdError, LockHeld, Refused
 from keel.spec.model import Backup
 from tests.cli.typed import Typed, streams
 from tests.flow.arranged import given

@@ -7,8 +7,8 @@ import struct
 
 import pytest
 
-from keel.errors import Refused
 from keel.mesh.etcd.backup import encryption, retention
+from keel.results.errors import Refused
 from tests.earlier_release import make_sealing_key
 from tests.fakes import boltdb
 from tests.flow.arranged import given

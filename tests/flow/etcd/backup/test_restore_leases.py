@@ -2,8 +2,8 @@
 
 import pytest
 
-from keel.errors import EtcdError
 from keel.ports.etcd import KeyValue
+from keel.results.errors import EtcdError
 from tests.flow.arranged import given
 from tests.flow.etcd.backup.restore_kit import cluster, etcd, restored, snapshot
 from tests.flow.growing import three_in_a_cluster

@@ -7,9 +7,9 @@ import subprocess
 import pytest
 
 from keel.entrypoints.command import main
-from keel.errors import Exit
 from keel.mesh.etcd.backup import snapshots
 from keel.mesh.etcd.backup.restore_record import Scope
+from keel.results.errors import Exit
 from tests.flow.arranged import given
 from tests.flow.commands import document
 from tests.flow.etcd.backup.restore_kit import (

@@ -4,8 +4,8 @@ import re
 
 import pytest
 
-from keel.errors import Exit
 from keel.mesh.etcd.backup import restore
+from keel.results.errors import Exit
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed
 from tests.flow.etcd.backup.restore_kit import cluster, delete_all, etcd, put, restored, snapshot

@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from keel.errors import Exit
 from keel.mesh.etcd.backup import snapshots
 from keel.mesh.etcd.backup.restore_record import Scope
+from keel.results.errors import Exit
 from keel.spec.model import Backup
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed

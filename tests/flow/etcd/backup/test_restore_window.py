@@ -6,13 +6,13 @@ from types import SimpleNamespace
 
 import pytest
 
-from keel.errors import EtcdError
 from keel.mesh.etcd.backup.compare import Change
 from keel.mesh.etcd.backup.restore_batches import BATCH, BATCH_LEASES, batches
 from keel.mesh.etcd.backup.restore_writes import MAX_WINDOW, Writer
 from keel.mesh.etcd.errors import GrpcCode
 from keel.ports.etcd import KeyValue
-from keel.record_types import replace
+from keel.results.errors import EtcdError
+from keel.values.record_types import replace
 from tests.flow.arranged import given
 from tests.flow.growing import three_in_a_cluster
 

@@ -7,7 +7,7 @@ import pytest
 from keel.mesh.etcd.backup import snapshots
 from keel.mesh.etcd.ids import id_text
 from keel.mesh.etcdstate.files import load_cluster
-from keel.record_types import replace
+from keel.values.record_types import replace
 from tests.flow.arranged import arranged, given
 from tests.flow.commands import document, typed
 from tests.flow.etcd.backup.copies_kit import far_from

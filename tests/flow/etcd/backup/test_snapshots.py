@@ -11,17 +11,17 @@ import pytest
 
 from keel.cli.etcd import backup as cli_backup
 from keel.entrypoints.command import plan_command
-from keel.errors import (
-    DiskTrouble,
-    EtcdError,
-    Refused,
-)
 from keel.mesh.etcd.backup import compare, daily, snapshots
 from keel.mesh.etcdstate.state import State
 from keel.mesh.monitoring.deciding import status_warnings
 from keel.mesh.monitoring.observing import status
-from keel.outcome import Result
-from keel.types import LOCALHOST
+from keel.results.errors import (
+    DiskTrouble,
+    EtcdError,
+    Refused,
+)
+from keel.results.outcome import Result
+from keel.values.types import LOCALHOST
 from tests.flow.arranged import given
 from tests.flow.etcd.backup.snapshots_kit import pass_day, step, taken, wants
 from tests.flow.growing import three_in_a_cluster

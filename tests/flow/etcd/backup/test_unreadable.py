@@ -2,8 +2,8 @@
 
 import pytest
 
-from keel.errors import Exit
 from keel.mesh.etcd.backup import daily, retention, snapshots
+from keel.results.errors import Exit
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed
 from tests.flow.doctor.doctor_kit import diagnosis

@@ -4,7 +4,7 @@ from datetime import timedelta
 
 import pytest
 
-from keel import codec
+from keel.formats import codec
 from keel.mesh.etcd.ca import enrol, revocation, signing
 from keel.mesh.etcdmsg import savereceived
 from keel.mesh.etcdpki import crls
@@ -15,7 +15,7 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import dsse, roster
 from keel.mesh.membership.records import CRL, CrlRecord
 from keel.mesh.node import store
-from keel.outcome import Result
+from keel.results.outcome import Result
 from tests.etcdpki import make as pki
 from tests.flow.arranged import given
 from tests.flow.growing import three_in_a_cluster

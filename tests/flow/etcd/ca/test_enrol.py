@@ -5,8 +5,7 @@ from datetime import timedelta
 
 import pytest
 
-from keel import codec
-from keel.errors import PeerError
+from keel.formats import codec
 from keel.mesh import etcd_hooks
 from keel.mesh.channel import rpc
 from keel.mesh.channel.limits import JOINS
@@ -18,10 +17,11 @@ from keel.mesh.etcdstate import Queued, Reservation, Wanted, enqueue, files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.handlers import dispatch
 from keel.mesh.membership.members import find
-from keel.outcome import Result
-from keel.record_types import replace
-from keel.types import Capability, SigningKey
-from keel.unit_names import FAST_TIMER
+from keel.places.unit_names import FAST_TIMER
+from keel.results.errors import PeerError
+from keel.results.outcome import Result
+from keel.values.record_types import replace
+from keel.values.types import Capability, SigningKey
 from tests.flow.arranged import arranged, given
 from tests.flow.growing import status_of
 from tests.flow.held import failed

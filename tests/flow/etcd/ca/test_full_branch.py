@@ -2,14 +2,14 @@
 
 from datetime import timedelta
 
-from keel import codec
-from keel.errors import Refused
+from keel.formats import codec
 from keel.mesh.etcd.ca import signing
 from keel.mesh.etcdmsg import savereceived
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdpki.ledger import granted_to
 from keel.mesh.etcdstate import files
-from keel.record_types import replace
+from keel.results.errors import Refused
+from keel.values.record_types import replace
 from tests.etcdpki import make as pki
 from tests.flow.arranged import arranged, given
 from tests.flow.world import World

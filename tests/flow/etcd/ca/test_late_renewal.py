@@ -2,9 +2,9 @@
 
 from datetime import timedelta
 
-from keel.errors import Refused
 from keel.mesh.etcd.ca import renew
 from keel.mesh.etcdstate.state import State
+from keel.results.errors import Refused
 from tests.flow.arranged import given
 from tests.flow.growing import days, three_in_a_cluster
 from tests.raises import raises

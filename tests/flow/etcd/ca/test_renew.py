@@ -4,7 +4,6 @@ from datetime import timedelta
 
 import pytest
 
-from keel.errors import Refused
 from keel.mesh import etcdpki
 from keel.mesh.etcd.ca import renew
 from keel.mesh.etcdpki import certs
@@ -14,9 +13,10 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import HOLDER
 from keel.mesh.node import clock_check
 from keel.mesh.reconcile import apply
-from keel.outcome import Result
-from keel.record_types import replace
-from keel.types import Secret
+from keel.results.errors import Refused
+from keel.results.outcome import Result
+from keel.values.record_types import replace
+from keel.values.types import Secret
 from tests.flow.arranged import given
 from tests.flow.growing import days, three_in_a_cluster
 from tests.flow.held import failed, warned

@@ -2,7 +2,6 @@
 
 from datetime import UTC, datetime
 
-from keel.errors import PeerError
 from keel.mesh import etcdpki
 from keel.mesh.channel import rpc
 from keel.mesh.etcd.ca import revocation
@@ -10,7 +9,8 @@ from keel.mesh.etcdmsg import KIND_REVOCATION, Revocation, Revoke, RevokeAnswer
 from keel.mesh.etcdmsg.credentialmessages import SIGN, SignCredential, SignCredentialAnswer
 from keel.mesh.etcdpki.crls import Reason
 from keel.mesh.etcdstate import Wanted, files
-from keel.outcome import Waiting
+from keel.results.errors import PeerError
+from keel.results.outcome import Waiting
 from tests.cases import cases
 from tests.etcdpki import make as pki
 from tests.flow.arranged import arranged, given

@@ -4,7 +4,6 @@ from datetime import timedelta
 
 import pytest
 
-from keel.errors import Exit, PeerError, Refused
 from keel.mesh.channel import rpc
 from keel.mesh.etcd.ca import revocation
 from keel.mesh.etcdmsg import KIND_REVOCATION, Revocation, Revoke, RevokeAnswer
@@ -17,10 +16,11 @@ from keel.mesh.membership import dsse
 from keel.mesh.membership.records import CRL, CrlRecord
 from keel.mesh.node import store
 from keel.mesh.node.clock_check import save_highest_time
-from keel.outcome import Result, Waiting
-from keel.record_types import replace
-from keel.types import MeshId
-from keel.unit_names import SYNC_UNIT, TEND_UNIT
+from keel.places.unit_names import SYNC_UNIT, TEND_UNIT
+from keel.results.errors import Exit, PeerError, Refused
+from keel.results.outcome import Result, Waiting
+from keel.values.record_types import replace
+from keel.values.types import MeshId
 from tests.flow.arranged import arranged, given
 from tests.flow.etcd.ca.revoke_kit import revoke
 from tests.flow.held import crl

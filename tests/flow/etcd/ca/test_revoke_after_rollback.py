@@ -7,7 +7,7 @@ from keel.mesh.etcd.rotation.phases import RotationPhase
 from keel.mesh.etcdpki.certs import serial_of
 from keel.mesh.etcdpki.ledger import live_grant
 from keel.mesh.etcdstate import files
-from keel.outcome import Result
+from keel.results.outcome import Result
 from tests.flow.arranged import given
 from tests.flow.etcd.rotation.rotation_kit import roll_back, start, until
 from tests.flow.growing import three_in_a_cluster

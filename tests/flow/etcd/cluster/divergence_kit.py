@@ -4,11 +4,11 @@ import copy
 import shutil
 from functools import partial
 
-from keel.errors import EtcdError
 from keel.mesh.etcd.backup import held_copy
 from keel.mesh.etcd.errors import GrpcCode
-from keel.record_types import replace
-from keel.types import LOCALHOST
+from keel.results.errors import EtcdError
+from keel.values.record_types import replace
+from keel.values.types import LOCALHOST
 from tests.fakes import raftlog
 from tests.fakes.etcd import FakeGateway, _database
 from tests.flow.growing import the_cluster, three_voters

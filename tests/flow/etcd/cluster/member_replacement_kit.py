@@ -2,11 +2,11 @@
 
 import pytest
 
-from keel.errors import Refused
 from keel.mesh.etcd.cluster import member_place
 from keel.mesh.etcdmsg import savereceived
 from keel.mesh.etcdstate import Stage, files
-from keel.types import LOCALHOST
+from keel.results.errors import Refused
+from keel.values.types import LOCALHOST
 from tests.fakes.etcd import UNIT
 from tests.flow.growing import FOUNDERS, the_cluster, voters
 

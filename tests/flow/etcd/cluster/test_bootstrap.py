@@ -5,7 +5,6 @@ from pathlib import Path
 
 import pytest
 
-from keel.errors import KeelError, PeerError
 from keel.mesh.channel import rpc
 from keel.mesh.etcd.cluster import bootstrap
 from keel.mesh.etcdmsg import TakeRecord, TakeRecordAnswer
@@ -14,7 +13,8 @@ from keel.mesh.lifecycle import joiner
 from keel.mesh.membership.members import find
 from keel.mesh.monitoring.deciding.etcd_report import Role
 from keel.mesh.monitoring.observing.etcd_status import own_role
-from keel.unit_names import FAST_TIMER
+from keel.places.unit_names import FAST_TIMER
+from keel.results.errors import KeelError, PeerError
 from tests.cases import cases
 from tests.fakes.etcd import UNIT
 from tests.flow.arranged import given

@@ -6,8 +6,8 @@ from keel.mesh.etcd.cluster import bootstrap
 from keel.mesh.etcd.local import plan as local_plan
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.etcdstate.bootstraps import BootstrapLog
-from keel.record_types import replace
-from keel.types import LOCALHOST, FormationId
+from keel.values.record_types import replace
+from keel.values.types import LOCALHOST, FormationId
 from tests.flow.arranged import given
 from tests.flow.etcd.cluster.bootstrap_kit import one_cluster, three_formed, two_and_one_invited
 

@@ -4,8 +4,8 @@ import pytest
 
 from keel.cli.etcd import upkeep as cli_etcd
 from keel.entrypoints.command import plan_command
-from keel.errors import DeadlinePassed, Refused
-from keel.outcome import Result
+from keel.results.errors import DeadlinePassed, Refused
+from keel.results.outcome import Result
 from tests.fakes.etcd import UNIT
 from tests.flow.growing import off, three_voters
 

@@ -5,14 +5,14 @@ from pathlib import Path
 
 import pytest
 
-from keel.errors import DeadlinePassed, EtcdError, Exit
 from keel.mesh.etcd.backup import held_copy, snapshots
 from keel.mesh.etcd.cluster import divergence
 from keel.mesh.etcd.errors import GrpcCode
 from keel.mesh.etcd.local import database_link, leader_watch, work
-from keel.record_types import replace
-from keel.types import LOCALHOST
-from keel.unit_names import ETCD_UNIT, TEND_UNIT
+from keel.places.unit_names import ETCD_UNIT, TEND_UNIT
+from keel.results.errors import DeadlinePassed, EtcdError, Exit
+from keel.values.record_types import replace
+from keel.values.types import LOCALHOST
 from tests.fakes.etcd import FakeGateway
 from tests.flow.arranged import given
 from tests.flow.commands import typed

@@ -2,9 +2,9 @@
 
 import pytest
 
-from keel.errors import EtcdError
 from keel.mesh.etcd.cluster import member_list, newcomer
 from keel.mesh.etcd.errors import GrpcCode
+from keel.results.errors import EtcdError
 from tests.fakes.etcd import FakeGateway
 from tests.flow.arranged import given
 from tests.flow.commands import document

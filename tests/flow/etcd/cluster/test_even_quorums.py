@@ -5,8 +5,6 @@ from types import SimpleNamespace
 
 import pytest
 
-from keel.errors import Refused
-from keel.majority import is_majority
 from keel.mesh.channel.handler_types import Request
 from keel.mesh.etcd.cluster import quorum_policy, reset_checks, restart
 from keel.mesh.etcd.cluster.listing import MemberList
@@ -16,6 +14,7 @@ from keel.mesh.etcd.signer import catch_up
 from keel.mesh.etcdmsg.clustermessages import LogAnswer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.announced import SLOW_DISK
+from keel.mesh.membership.majority import is_majority
 from keel.mesh.monitoring.deciding import disk_warnings, etcd_warnings
 from keel.mesh.monitoring.deciding.etcd_report import Role
 from keel.mesh.monitoring.deciding.situation import Situation
@@ -24,7 +23,8 @@ from keel.mesh.reach import tolerance
 from keel.mesh.reach.site_loss import Layout
 from keel.mesh.reach.sites import Site
 from keel.mesh.replace import successor_first
-from keel.record_types import replace
+from keel.results.errors import Refused
+from keel.values.record_types import replace
 from tests.flow.arranged import arranged
 from tests.flow.commands import document
 from tests.flow.growing import four_voters, three_voters

@@ -4,7 +4,7 @@ import pytest
 
 from keel.cli.etcd import upkeep as cli_etcd
 from keel.entrypoints.command import plan_command
-from keel.errors import DeadlinePassed, Refused
+from keel.results.errors import DeadlinePassed, Refused
 from tests.flow.growing import off, the_cluster, three_voters
 
 

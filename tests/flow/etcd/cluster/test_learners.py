@@ -8,16 +8,16 @@ from datetime import timedelta
 import pytest
 
 from keel.cli.etcd import form as cli_form
-from keel.errors import Refused
 from keel.mesh.etcd.cluster import add_learners, learner_plan, member_place
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.invite.token import EtcdHint
 from keel.mesh.monitoring.deciding.etcd_report import ClusterPhase
 from keel.mesh.reconcile import tend
-from keel.outcome import Result
-from keel.record_types import replace
-from keel.types import LOCALHOST, FormationId
-from keel.unit_names import FAST_TIMER
+from keel.places.unit_names import FAST_TIMER
+from keel.results.errors import Refused
+from keel.results.outcome import Result
+from keel.values.record_types import replace
+from keel.values.types import LOCALHOST, FormationId
 from tests.fakes.etcd import UNIT
 from tests.flow.arranged import given
 from tests.flow.commands import typed

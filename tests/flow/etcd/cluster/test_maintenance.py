@@ -3,7 +3,7 @@
 import pytest
 
 from keel.mesh.etcd.cluster import version_policy
-from keel.unit_names import ENABLED_UNITS
+from keel.places.unit_names import ENABLED_UNITS
 from tests.fakes.etcd import UNIT
 from tests.flow.commands import document, typed
 from tests.flow.growing import grow, learners, the_cluster, three_voters, voters

@@ -7,8 +7,8 @@ import pytest
 
 from keel.mesh.etcd.cluster import learner_plan, member_list
 from keel.mesh.etcd.cluster.member_list import Members, NoQuorum
-from keel.outcome import Waiting
-from keel.types import LOCALHOST
+from keel.results.outcome import Waiting
+from keel.values.types import LOCALHOST
 from tests.fakes.etcd import UNIT
 from tests.flow.arranged import arranged, given
 from tests.flow.growing import grow, off, three_voters, voters

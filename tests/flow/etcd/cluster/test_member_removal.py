@@ -5,7 +5,6 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from keel.cli.remove import removal_notes
-from keel.errors import Exit, Refused
 from keel.mesh.etcd.cluster import member_removal
 from keel.mesh.etcd.cluster.quorum_policy import Override
 from keel.mesh.etcdstate import Stage, files
@@ -15,10 +14,11 @@ from keel.mesh.membership import dsse
 from keel.mesh.node import store
 from keel.mesh.node.pending_change import Means
 from keel.mesh.reconcile import apply
-from keel.outcome import Done, Incomplete, Result
-from keel.record_types import replace
-from keel.types import LOCALHOST, Nonce
-from keel.unit_names import TEND_UNIT
+from keel.places.unit_names import TEND_UNIT
+from keel.results.errors import Exit, Refused
+from keel.results.outcome import Done, Incomplete, Result
+from keel.values.record_types import replace
+from keel.values.types import LOCALHOST, Nonce
 from tests.cases import cases
 from tests.earlier_release import new_vote
 from tests.fakes.etcd import UNIT, Member

@@ -6,15 +6,15 @@ from functools import partial
 import pytest
 
 from keel.cli.etcd import upkeep as cli_etcd
-from keel.errors import EtcdError, KeelError, LockHeld, PeerError, Refused
 from keel.mesh.etcd.cluster import add_learners, learner_plan, member_place
 from keel.mesh.etcdmsg import savereceived
 from keel.mesh.etcdstate import Lived, Stage, files
 from keel.mesh.membership.members import find
-from keel.outcome import Done, Result
-from keel.record_types import replace
-from keel.types import LOCALHOST
-from keel.unit_names import FAST_TIMER
+from keel.places.unit_names import FAST_TIMER
+from keel.results.errors import EtcdError, KeelError, LockHeld, PeerError, Refused
+from keel.results.outcome import Done, Result
+from keel.values.record_types import replace
+from keel.values.types import LOCALHOST
 from tests.fakes.etcd import UNIT
 from tests.flow.arranged import given
 from tests.flow.commands import typed

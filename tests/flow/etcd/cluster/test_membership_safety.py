@@ -2,12 +2,12 @@
 
 import pytest
 
-from keel.errors import Refused
 from keel.mesh.etcd.cluster import add_learners, member_removal
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.bootstraps import BootstrapLog
 from keel.mesh.node import store
-from keel.outcome import Result
+from keel.results.errors import Refused
+from keel.results.outcome import Result
 from tests.flow.arranged import given
 from tests.flow.etcd.cluster.member_replacement_kit import lose, recover
 from tests.flow.growing import four_voters, learners, off, the_cluster, three_voters, voters

@@ -5,7 +5,7 @@ import re
 import pytest
 
 from keel.mesh.etcdstate import Lived
-from keel.types import LOCALHOST
+from keel.values.types import LOCALHOST
 from tests.fakes.etcd import UNIT
 from tests.flow.commands import document
 from tests.flow.etcd.cluster.member_replacement_kit import lose

@@ -5,11 +5,11 @@ from functools import partial
 
 import pytest
 
-from keel.errors import Refused
 from keel.mesh.etcd.cluster.quorum_policy import Override
 from keel.mesh.lifecycle import leave, remove
-from keel.outcome import Incomplete
-from keel.types import LOCALHOST
+from keel.results.errors import Refused
+from keel.results.outcome import Incomplete
+from keel.values.types import LOCALHOST
 from tests.fakes.etcd import UNIT
 from tests.flow.commands import typed
 from tests.flow.growing import four_voters, grow, off, three_voters, voters

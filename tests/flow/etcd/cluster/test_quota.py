@@ -5,13 +5,13 @@ import shutil
 
 import pytest
 
-from keel.errors import EtcdError, Refused
 from keel.mesh.etcd.local import quota
 from keel.mesh.membership.members import quota_of
 from keel.mesh.node import space_sample, unit_quota
-from keel.record_types import replace
-from keel.types import LOCALHOST
-from keel.unit_names import ETCD_UNIT
+from keel.places.unit_names import ETCD_UNIT
+from keel.results.errors import EtcdError, Refused
+from keel.values.record_types import replace
+from keel.values.types import LOCALHOST
 from tests.flow.arranged import given
 from tests.flow.commands import document
 from tests.flow.etcd.quota_kit import MB, apply, follow, running, with_large_quota, write

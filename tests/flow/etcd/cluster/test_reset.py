@@ -5,15 +5,6 @@ from pathlib import Path
 import pytest
 
 from keel.cli.etcd import reset as cli_reset
-from keel.errors import (
-    DeadlinePassed,
-    DiskTrouble,
-    Exit,
-    PeerError,
-    Refused,
-    StateCorrupt,
-    UsageError,
-)
 from keel.mesh.channel import rpc
 from keel.mesh.etcd.backup import snapshots
 from keel.mesh.etcd.cluster import reset as reset_flow, reset_record
@@ -25,10 +16,19 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import dsse
 from keel.mesh.membership.records import RESET as RESET_RECORD, ResetRecord
 from keel.mesh.node import catch_up, store
-from keel.outcome import Result
 from keel.ports import Completed
-from keel.record_types import replace
-from keel.types import LOCALHOST, Fingerprint, FormationId
+from keel.results.errors import (
+    DeadlinePassed,
+    DiskTrouble,
+    Exit,
+    PeerError,
+    Refused,
+    StateCorrupt,
+    UsageError,
+)
+from keel.results.outcome import Result
+from keel.values.record_types import replace
+from keel.values.types import LOCALHOST, Fingerprint, FormationId
 from tests.fakes.etcd import UNIT
 from tests.fakes.raftlog import ENTRY, file_of, message
 from tests.flow.commands import document, typed

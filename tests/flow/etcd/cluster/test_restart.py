@@ -4,16 +4,16 @@ from functools import partial
 
 import pytest
 
-from keel import codec
-from keel.errors import EtcdError, Refused
+from keel.formats import codec
 from keel.mesh.etcd.cluster import restart
 from keel.mesh.etcd.errors import GrpcCode
 from keel.mesh.etcd.local import start_guard
 from keel.mesh.membership.records import RESTART
 from keel.mesh.node import store
 from keel.mesh.reconcile import apply
-from keel.record_types import replace
-from keel.unit_names import ETCD_UNIT
+from keel.places.unit_names import ETCD_UNIT
+from keel.results.errors import EtcdError, Refused
+from keel.values.record_types import replace
 from tests.fakes.etcd import FakeGateway
 from tests.flow.arranged import given
 from tests.flow.commands import typed

@@ -8,7 +8,7 @@ import pytest
 
 from keel.mesh.etcd.cluster import restart
 from keel.mesh.etcd.errors import GrpcCode
-from keel.types import LOCALHOST
+from keel.values.types import LOCALHOST
 from tests.fakes.etcd import UNIT, FakeGateway
 from tests.flow.arranged import given
 from tests.flow.commands import document

@@ -2,7 +2,7 @@
 
 import pytest
 
-from keel.types import LOCALHOST
+from keel.values.types import LOCALHOST
 from tests.earlier_release import vote_out
 from tests.flow.arranged import given
 from tests.flow.commands import document

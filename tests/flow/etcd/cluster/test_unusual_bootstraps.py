@@ -2,7 +2,6 @@
 
 import pytest
 
-from keel.errors import Refused
 from keel.mesh.etcd.cluster import bootstrap
 from keel.mesh.etcd.local import service as local_etcd, status as local_status
 from keel.mesh.etcdpki import certs
@@ -11,8 +10,9 @@ from keel.mesh.etcdstate.bootstraps import BootstrapLog
 from keel.mesh.invite.token import EtcdHint
 from keel.mesh.membership import dsse, record_builder
 from keel.mesh.node import store
-from keel.record_types import replace
-from keel.types import Nonce
+from keel.results.errors import Refused
+from keel.values.record_types import replace
+from keel.values.types import Nonce
 from tests.cases import cases
 from tests.fakes.etcd import UNIT
 from tests.flow.arranged import given

@@ -4,7 +4,6 @@ from datetime import timedelta
 
 import pytest
 
-from keel.errors import Refused
 from keel.mesh import etcdpki
 from keel.mesh.channel import rpc
 from keel.mesh.etcd.ca import revocation
@@ -19,8 +18,9 @@ from keel.mesh.etcdpki.profile import CertificateKind
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.node import store
-from keel.outcome import Result
-from keel.record_types import replace
+from keel.results.errors import Refused
+from keel.results.outcome import Result
+from keel.values.record_types import replace
 from tests.etcdpki import make as pki
 from tests.flow.arranged import given
 from tests.flow.growing import FOUNDERS, days, three_voters

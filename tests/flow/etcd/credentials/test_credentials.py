@@ -7,7 +7,6 @@ from datetime import timedelta
 import pytest
 from cryptography import x509
 
-from keel.errors import DiskTrouble, PeerError, Refused
 from keel.mesh import etcdpki
 from keel.mesh.channel import rpc
 from keel.mesh.etcd.credentials import (
@@ -23,11 +22,12 @@ from keel.mesh.etcdpki.ledger import valid_credentials
 from keel.mesh.etcdpki.profile import CertificateKind
 from keel.mesh.etcdstate import files
 from keel.mesh.node import store
-from keel.outcome import Result, Waiting
+from keel.places.unit_names import ETCD_UNIT
 from keel.ports import Completed
-from keel.record_types import replace
-from keel.types import Secret
-from keel.unit_names import ETCD_UNIT
+from keel.results.errors import DiskTrouble, PeerError, Refused
+from keel.results.outcome import Result, Waiting
+from keel.values.record_types import replace
+from keel.values.types import Secret
 from tests.etcdpki import make as pki
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed

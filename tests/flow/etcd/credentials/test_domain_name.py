@@ -4,7 +4,7 @@ from keel.mesh.etcd.credentials import client_port
 from keel.mesh.etcdpki import certs, profile
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
-from keel.outcome import Result
+from keel.results.outcome import Result
 from tests.flow.arranged import given
 from tests.flow.commands import typed
 from tests.flow.growing import three_voters

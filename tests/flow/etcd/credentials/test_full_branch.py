@@ -4,8 +4,7 @@ from datetime import timedelta
 
 import pytest
 
-from keel import codec
-from keel.errors import Refused
+from keel.formats import codec
 from keel.mesh import etcdpki
 from keel.mesh.etcd.ca import signing
 from keel.mesh.etcd.credentials import signing as credential_signing
@@ -14,7 +13,8 @@ from keel.mesh.etcdpki import certs, crls
 from keel.mesh.etcdpki.ledger import Event
 from keel.mesh.etcdstate import files
 from keel.mesh.membership.records import MAX_CRL_BYTES
-from keel.record_types import replace
+from keel.results.errors import Refused
+from keel.values.record_types import replace
 from tests.etcdpki import make as pki
 from tests.flow.arranged import arranged, given
 from tests.flow.world import World

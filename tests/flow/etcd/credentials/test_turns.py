@@ -6,7 +6,6 @@ from itertools import pairwise
 
 import pytest
 
-from keel.errors import Exit
 from keel.mesh.etcd.credentials import (
     commands as credential_commands,
     programs,
@@ -19,9 +18,10 @@ from keel.mesh.etcd.rotation import progress, signer
 from keel.mesh.etcd.rotation.phases import RotationPhase
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
-from keel.outcome import Result
+from keel.places.unit_names import FAST_TIMER
 from keel.ports import Completed
-from keel.unit_names import FAST_TIMER
+from keel.results.errors import Exit
+from keel.results.outcome import Result
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed
 from tests.flow.etcd.rotation.rotation_kit import phase, start, use_elsewhere

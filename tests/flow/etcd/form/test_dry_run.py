@@ -6,11 +6,11 @@ from datetime import timedelta
 from pathlib import Path
 
 from keel.cli.etcd import form as cli_form
-from keel.errors import Exit
 from keel.mesh.channel import rpc
 from keel.mesh.etcd.form import measure
 from keel.mesh.etcdmsg.formmessages import Measure, Measured
 from keel.ports.local_etcd import ForeignEtcd
+from keel.results.errors import Exit
 from tests.cases import cases
 from tests.flow.etcd.form.form_kit import without_root
 

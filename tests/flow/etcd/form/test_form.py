@@ -5,7 +5,6 @@ from datetime import timedelta
 
 import pytest
 
-from keel.errors import Exit, LockHeld, PeerError, Refused
 from keel.mesh.channel import rpc
 from keel.mesh.channel.exchange import ETCD_PATH
 from keel.mesh.etcd.ca import enrol
@@ -24,8 +23,9 @@ from keel.mesh.etcdstate import Stage, Wanted, files, reservationfile
 from keel.mesh.etcdstate.signer import signer_of
 from keel.mesh.etcdstate.state import State
 from keel.mesh.node import store
-from keel.outcome import Done, Incomplete, Plan
-from keel.record_types import replace
+from keel.results.errors import Exit, LockHeld, PeerError, Refused
+from keel.results.outcome import Done, Incomplete, Plan
+from keel.values.record_types import replace
 from tests.cases import cases
 from tests.flow.etcd.form.form_kit import without_root
 from tests.flow.world import World

@@ -2,10 +2,10 @@
 
 import pytest
 
-from keel.errors import Refused
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.signer import signer_of
 from keel.mesh.etcdstate.state import State
+from keel.results.errors import Refused
 from tests.flow.arranged import arranged, given
 from tests.flow.etcd.form.form_kit import mesh_without_root
 from tests.flow.world import World

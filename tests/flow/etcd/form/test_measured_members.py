@@ -4,9 +4,9 @@ from datetime import timedelta
 
 import pytest
 
-from keel.errors import Refused
 from keel.mesh.etcd.form import measure
 from keel.ports.local_etcd import ForeignEtcd
+from keel.results.errors import Refused
 from tests.flow.etcd.form.form_kit import without_root
 from tests.flow.growing import three_in_a_cluster
 from tests.raises import raises

@@ -4,11 +4,11 @@ from datetime import timedelta
 
 import pytest
 
-from keel.errors import Refused
 from keel.mesh import etcd
 from keel.mesh.etcdstate import files, reservationfile
 from keel.mesh.etcdstate.state import State
 from keel.mesh.node import store
+from keel.results.errors import Refused
 from tests.flow.arranged import given
 from tests.flow.etcd.form.form_kit import without_root
 from tests.raises import raises

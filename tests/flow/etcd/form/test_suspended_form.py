@@ -2,10 +2,10 @@
 
 import pytest
 
-from keel.errors import Refused
 from keel.mesh.etcdstate import files, reservationfile
 from keel.mesh.etcdstate.signer import signer_of
 from keel.mesh.etcdstate.state import State
+from keel.results.errors import Refused
 from tests.flow.arranged import given
 from tests.flow.etcd.form.form_kit import without_root
 from tests.raises import raises

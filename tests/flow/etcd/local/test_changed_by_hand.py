@@ -5,14 +5,14 @@ import errno
 import pytest
 
 from keel.cli import status
-from keel.errors import DiskTrouble, Refused
 from keel.mesh.etcd.cluster import member_removal
 from keel.mesh.etcd.cluster.quorum_policy import Override
 from keel.mesh.etcd.local import plan as local_plan, service as local_etcd
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
-from keel.outcome import Done
 from keel.ports import UnitRuns
+from keel.results.errors import DiskTrouble, Refused
+from keel.results.outcome import Done
 from tests.fakes.etcd import UNIT, Member
 from tests.flow.arranged import given
 from tests.flow.faults.full_disk import GROWS

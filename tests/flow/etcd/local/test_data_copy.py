@@ -11,7 +11,7 @@ from keel.mesh.etcd.local.copy_progress import DataCopy, seconds_left
 from keel.mesh.etcdstate import Lived, Stage, files
 from keel.mesh.monitoring.alerting.alert_watch import load_alerts
 from keel.ports.etcd import Transfers
-from keel.record_types import replace
+from keel.values.record_types import replace
 from tests.fakes import boltdb
 from tests.fakes.etcd import UNIT
 from tests.flow.arranged import given

@@ -12,7 +12,7 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.node import catch_up, self_record, store
 from keel.mesh.reconcile.start_query import ask_members
 from keel.ports.units import UnitFailure
-from keel.record_types import replace
+from keel.values.record_types import replace
 from tests.fakes.etcd import UNIT
 from tests.flow.arranged import arranged, given
 from tests.flow.commands import document, typed

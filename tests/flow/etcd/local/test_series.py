@@ -3,7 +3,7 @@
 import pytest
 
 from keel.mesh.etcd.local import start_guard
-from keel.unit_names import ETCD_UNIT
+from keel.places.unit_names import ETCD_UNIT
 from tests.flow.arranged import given
 from tests.flow.commands import document
 from tests.flow.growing import three_in_a_cluster

@@ -5,14 +5,14 @@ from functools import partial
 
 import pytest
 
-from keel.errors import Refused
 from keel.mesh.channel import exchange
 from keel.mesh.etcd.local import start_guard
 from keel.mesh.etcdstate import files
 from keel.mesh.membership.records import RESET
 from keel.mesh.node import catch_up, self_record, store
 from keel.mesh.wireguard import silent_peers
-from keel.types import LOCALHOST
+from keel.results.errors import Refused
+from keel.values.types import LOCALHOST
 from tests.fakes.etcd import UNIT
 from tests.flow.arranged import arranged, given
 from tests.flow.commands import typed

@@ -4,13 +4,13 @@ import errno
 
 import pytest
 
-from keel.errors import Refused
 from keel.mesh.etcd.cluster import restart
 from keel.mesh.etcd.local import start_guard
 from keel.mesh.etcdconf import CRL_FILE, ENV_FILE
+from keel.places.unit_names import ETCD_UNIT
 from keel.ports import UnitRuns
-from keel.record_types import replace
-from keel.unit_names import ETCD_UNIT
+from keel.results.errors import Refused
+from keel.values.record_types import replace
 from tests.flow.arranged import given
 from tests.flow.faults.full_disk import CHANGES, GROWS
 from tests.flow.growing import three_in_a_cluster

@@ -6,14 +6,14 @@ from functools import partial
 
 import pytest
 
-from keel.errors import EtcdError
 from keel.mesh.etcd.errors import GrpcCode
 from keel.mesh.etcd.local import log_reports
 from keel.mesh.etcd.local.start_order import TURN_SECONDS, WITNESS_SECONDS
 from keel.mesh.membership.records import LOG_END, VERSIONS
 from keel.mesh.node import store
-from keel.record_types import replace
-from keel.types import LOCALHOST
+from keel.results.errors import EtcdError
+from keel.values.record_types import replace
+from keel.values.types import LOCALHOST
 from tests.fakes import raftlog
 from tests.fakes.etcd import UNIT, USERS_ENABLED, FakeGateway
 from tests.flow.arranged import arranged, given

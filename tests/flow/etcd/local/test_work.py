@@ -2,10 +2,10 @@
 
 import pytest
 
-from keel.errors import Exit
 from keel.mesh.etcd.local import status as local_status, work
 from keel.mesh.monitoring.alerting.alert_watch import load_alerts
 from keel.mesh.node import store
+from keel.results.errors import Exit
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed
 from tests.flow.growing import the_cluster, three_in_a_cluster

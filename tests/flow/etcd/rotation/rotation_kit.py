@@ -4,12 +4,12 @@ import subprocess
 
 import pytest
 
-from keel.errors import Refused
 from keel.mesh.etcd.credentials import commands as credential_commands, gate as credential_gate
 from keel.mesh.etcd.rotation import signer
 from keel.mesh.etcd.rotation.phases import RotationPhase
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import files
+from keel.results.errors import Refused
 
 
 def phase(world):

@@ -2,13 +2,13 @@
 
 import pytest
 
-from keel.errors import Refused
 from keel.mesh.channel.exchange import ETCD_PATH
 from keel.mesh.etcd.rotation import member, signer
 from keel.mesh.etcd.rotation.phases import Action, RotationPhase
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import Direction
+from keel.results.errors import Refused
 from tests.flow.arranged import given
 from tests.flow.etcd.rotation.rotation_kit import drop_old, roll_back, start, until
 from tests.flow.etcd.signer.move_and_replace_kit import export, gone, move, replace, signers

@@ -6,7 +6,7 @@ import pytest
 
 from keel.mesh.etcd.rotation.phases import RotationPhase
 from keel.mesh.monitoring.alerting.alert_watch import load_alerts
-from keel.unit_names import ETCD_UNIT
+from keel.places.unit_names import ETCD_UNIT
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed
 from tests.flow.etcd.rotation.rotation_kit import (

@@ -5,9 +5,9 @@ import subprocess
 
 import pytest
 
-from keel.errors import Refused
 from keel.mesh.etcd.credentials import gate
 from keel.mesh.etcd.rotation.phases import RotationPhase
+from keel.results.errors import Refused
 from tests.flow.arranged import given
 from tests.flow.commands import typed
 from tests.flow.etcd.rotation.rotation_kit import start, until, use_elsewhere

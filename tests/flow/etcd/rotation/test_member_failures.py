@@ -2,9 +2,9 @@
 
 import pytest
 
-from keel.errors import Refused
 from keel.mesh.etcd.rotation import signer
 from keel.mesh.etcd.rotation.phases import RotationPhase
+from keel.results.errors import Refused
 from tests.flow.arranged import arranged, given
 from tests.flow.etcd.rotation.rotation_kit import (
     acknowledge,

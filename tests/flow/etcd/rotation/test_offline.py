@@ -2,12 +2,12 @@
 
 import pytest
 
-from keel.errors import EtcdError
 from keel.mesh.etcd.errors import GrpcCode
 from keel.mesh.etcd.rotation import signer
 from keel.mesh.etcd.rotation.phases import RotationPhase
 from keel.mesh.etcdstate import files
-from keel.record_types import replace
+from keel.results.errors import EtcdError
+from keel.values.record_types import replace
 from tests.flow.arranged import arranged, given
 from tests.flow.etcd.rotation.rotation_kit import accepted, until
 from tests.flow.growing import three_in_a_cluster

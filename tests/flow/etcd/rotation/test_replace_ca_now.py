@@ -5,12 +5,12 @@ from datetime import timedelta
 
 import pytest
 
-from keel.errors import Refused
 from keel.mesh.etcd.credentials import commands as credential_commands
 from keel.mesh.etcd.rotation import member, signer
 from keel.mesh.etcd.rotation.phases import RotationPhase
 from keel.mesh.etcdstate import files
-from keel.types import LOCALHOST
+from keel.results.errors import Refused
+from keel.values.types import LOCALHOST
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed
 from tests.flow.etcd.rotation.rotation_kit import (

@@ -2,8 +2,7 @@
 
 import pytest
 
-from keel import codec
-from keel.errors import Exit, Refused
+from keel.formats import codec
 from keel.mesh.channel import rpc
 from keel.mesh.etcd.credentials import commands as credential_commands, gate as credential_gate
 from keel.mesh.etcd.local import status as local_status
@@ -16,9 +15,10 @@ from keel.mesh.etcdpki.certs import Algorithm
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import ROTATION
-from keel.outcome import Result
-from keel.types import Secret
-from keel.unit_names import ETCD_UNIT
+from keel.places.unit_names import ETCD_UNIT
+from keel.results.errors import Exit, Refused
+from keel.results.outcome import Result
+from keel.values.types import Secret
 from tests.flow.arranged import given
 from tests.flow.cli.dry_runs_kit import disks
 from tests.flow.commands import document, typed

@@ -6,7 +6,6 @@ import re
 import pytest
 
 from keel.cli.etcd import rotation as rotation_cli
-from keel.errors import DeadlinePassed
 from keel.mesh.etcd.credentials import refused_clients
 from keel.mesh.etcd.rotation import signer
 from keel.mesh.etcd.rotation.member import may_be_open
@@ -15,7 +14,8 @@ from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import REFUSED_CLIENTS, ROTATION_PHASE, SOCKETS
 from keel.ports import Completed
-from keel.types import LOCALHOST
+from keel.results.errors import DeadlinePassed
+from keel.values.types import LOCALHOST
 from tests.flow.arranged import arranged, given
 from tests.flow.commands import document, typed
 from tests.flow.etcd.rotation.rotation_kit import drop_old, start, until

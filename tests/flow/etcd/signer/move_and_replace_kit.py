@@ -8,7 +8,7 @@ from keel.mesh.etcd.signer import (
 )
 from keel.mesh.etcdstate import signer
 from keel.mesh.etcdstate.state import State
-from keel.types import Secret
+from keel.values.types import Secret
 from tests.flow.commands import typed
 from tests.flow.growing import FOUNDERS
 from tests.flow.held import crl, failed

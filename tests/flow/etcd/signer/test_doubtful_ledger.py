@@ -5,7 +5,7 @@ import shutil
 
 import pytest
 
-from keel import codec
+from keel.formats import codec
 from tests.flow.arranged import arranged, given
 from tests.flow.etcd.signer.move_and_replace_kit import gone, move, rounds
 from tests.flow.held import status_json

@@ -1,6 +1,5 @@
 """The next signer's draft is put in force only if it changes nothing but the signer."""
 
-from keel.errors import PeerError, Refused
 from keel.mesh import etcd_hooks
 from keel.mesh.channel.handler_types import Handler
 from keel.mesh.etcd.ca import stale_signer
@@ -8,7 +7,8 @@ from keel.mesh.etcd.signer import record as signer_record
 from keel.mesh.etcd.signer.move import HAND_OVER, HandOver, HandOverAnswer
 from keel.mesh.etcdstate import files
 from keel.mesh.handlers import dispatch
-from keel.record_types import replace
+from keel.results.errors import PeerError, Refused
+from keel.values.record_types import replace
 from tests.cases import cases
 from tests.flow.arranged import arranged, given
 from tests.flow.etcd.signer.move_and_replace_kit import move, signers

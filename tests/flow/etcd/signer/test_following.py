@@ -4,12 +4,12 @@ import shutil
 
 import pytest
 
-from keel.errors import Refused
 from keel.mesh.etcd.ca import signing, stale_signer
 from keel.mesh.etcdstate import files, signer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import ROTATION
-from keel.outcome import Result
+from keel.results.errors import Refused
+from keel.results.outcome import Result
 from tests.flow.arranged import given
 from tests.flow.etcd.rotation.rotation_kit import trusted
 from tests.flow.etcd.signer.move_and_replace_kit import obeyed, signers

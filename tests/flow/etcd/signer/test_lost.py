@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from keel.errors import PeerError, Refused
 from keel.mesh.etcd.ca import enrol
 from keel.mesh.etcdstate import files
+from keel.results.errors import PeerError, Refused
 from tests.earlier_release import vote_out
 from tests.flow.arranged import arranged, given
 from tests.flow.commands import document, typed

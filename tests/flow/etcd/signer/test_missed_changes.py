@@ -9,7 +9,7 @@ from keel.mesh.etcdstate import Reset, files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import KINDS, RESET, SIGNING, ResetRecord
 from keel.mesh.node import store
-from keel.types import LOCALHOST, FormationId
+from keel.values.types import LOCALHOST, FormationId
 from tests.cases import cases
 from tests.flow.arranged import arranged, given
 from tests.flow.commands import document

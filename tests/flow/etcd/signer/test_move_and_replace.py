@@ -7,8 +7,7 @@ from datetime import timedelta
 import pytest
 from msgspec import structs
 
-from keel import codec
-from keel.errors import BadValue, PeerError, Refused
+from keel.formats import codec
 from keel.mesh import etcd_hooks
 from keel.mesh.channel import rpc
 from keel.mesh.channel.handler_types import Handler
@@ -31,8 +30,9 @@ from keel.mesh.etcdstate import files
 from keel.mesh.membership.key_pairs import seal
 from keel.mesh.membership.records import Direction
 from keel.mesh.monitoring.observing import signer_view
-from keel.outcome import Waiting
-from keel.types import NodeName, Secret
+from keel.results.errors import BadValue, PeerError, Refused
+from keel.results.outcome import Waiting
+from keel.values.types import NodeName, Secret
 from tests.etcdpki import make as pki
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed

@@ -2,7 +2,7 @@
 
 import pytest
 
-from keel.errors import Refused
+from keel.results.errors import Refused
 from tests.earlier_release import vote_out
 from tests.flow.commands import typed
 from tests.flow.etcd.rotation.rotation_kit import issuer, trusted

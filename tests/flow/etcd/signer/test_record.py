@@ -2,7 +2,6 @@
 
 import pytest
 
-from keel.errors import Internal
 from keel.mesh.etcd.ca import signing
 from keel.mesh.etcd.signer import record as signer_record
 from keel.mesh.etcdmsg import seal_by_root
@@ -11,8 +10,9 @@ from keel.mesh.etcdstate import files, signer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import SIGNING, Direction, SigningRecord
 from keel.mesh.node import store
-from keel.outcome import Result
-from keel.record_types import replace
+from keel.results.errors import Internal
+from keel.results.outcome import Result
+from keel.values.record_types import replace
 from tests.etcdpki import make as pki
 from tests.flow.arranged import given
 from tests.flow.etcd.rotation.rotation_kit import issuer, trusted

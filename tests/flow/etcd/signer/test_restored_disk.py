@@ -5,7 +5,6 @@ from datetime import timedelta
 
 import pytest
 
-from keel.errors import Refused
 from keel.mesh.etcd.ca import revocation, signing, stale_signer
 from keel.mesh.etcd.ca.health_probe import probe_capable
 from keel.mesh.etcd.cluster import member_place
@@ -15,8 +14,9 @@ from keel.mesh.etcdpki.ledger import live_grant
 from keel.mesh.etcdstate import Restored, files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.node import store
-from keel.outcome import Result
-from keel.types import LOCALHOST
+from keel.results.errors import Refused
+from keel.results.outcome import Result
+from keel.values.types import LOCALHOST
 from tests.flow.arranged import arranged, given
 from tests.flow.held import codes, crl
 from tests.flow.removing import remove, sign

@@ -8,7 +8,7 @@ from typing import ClassVar, Generic, TypeVar
 
 from msgspec import Struct
 
-from keel.errors import Exit
+from keel.results.errors import Exit
 
 T = TypeVar("T")
 

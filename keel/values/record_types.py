@@ -16,6 +16,6 @@ def replace(record: T, /, **changes: Any) -> T:
 
 
 class StateRecord(Struct, frozen=True, kw_only=True):
-    """A state file's record. `extra` keeps fields that a newer release wrote (keel.codec)."""
+    """A state file's record. `extra` keeps the fields of a newer release (keel.formats.codec)."""
 
     extra: Mapping[str, object] = field(default_factory=dict)

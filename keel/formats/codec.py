@@ -26,9 +26,9 @@ from typing import Any, TypeVar
 
 from msgspec import Struct, ValidationError, convert
 
-from keel.errors import BadValue, StateCorrupt
-from keel.record_types import fields_of
-from keel.types import Endpoint
+from keel.results.errors import BadValue, StateCorrupt
+from keel.values.record_types import fields_of
+from keel.values.types import Endpoint
 
 T = TypeVar("T")
 

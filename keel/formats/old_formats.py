@@ -1,7 +1,7 @@
 """Every way in which the state of an earlier release differs, and how keel reads that state.
 
 keel migrates no file. A new field is optional, and a field that is no longer written arrives in the
-record's `extra` (keel.codec). tests/state has the samples.
+record's `extra` (keel.formats.codec). tests/state has the samples.
 
 | written by | what differs                             | how it is read                           |
 |------------|------------------------------------------|------------------------------------------|

@@ -2,7 +2,7 @@
 
 The summary says what is wrong. The remedy says what to do, in the imperative, and names a command.
 Both begin in lower case and have no final period. Work that is only not finished yet is not an
-error, but an outcome (keel.outcome).
+error, but an outcome (keel.results.outcome).
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from enum import IntEnum
 from pathlib import Path
 from typing import ClassVar
 
-from keel.remedy import Remedy
+from keel.results.remedy import Remedy
 
 
 class Exit(IntEnum):

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from keel.types import InviteId, MeshId
+from keel.values.types import InviteId, MeshId
 
 
 class Paths:

@@ -1,0 +1,1 @@
+"""How records are stored and sent, today and by earlier releases."""

@@ -1,0 +1,1 @@
+"""Where keel is on a machine: its files and its units."""

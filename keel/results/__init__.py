@@ -1,0 +1,1 @@
+"""How a command ends: its outcome or its error, and the remedy."""

@@ -1,0 +1,1 @@
+"""Text from people and programs, and text for a terminal."""

@@ -1,0 +1,1 @@
+"""The types of keel's values and records."""
