@@ -226,7 +226,7 @@ def _cautions(found: Survey, order: Order, *, of_disks: bool = False) -> Iterato
         yield (
             "The old signer's disk has the key of etcd's root certificate. If you cannot"
             " erase that disk, replace the root afterwards.\n"
-            """See "Replacing etcd's root certificate" in docs/upkeep.md."""
+            "See docs/root-certificate.md."
         )
     if _maybe_running(found):
         yield _doubt(found, order)
