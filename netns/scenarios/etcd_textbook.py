@@ -2,7 +2,7 @@
 
 `etcdutl snapshot restore` replaces the data directory. The guard must not start a second cluster.
 The scenario follows each remedy that the hint names. At last every member of the cluster is lost,
-and the commands of docs/recovery.md bring the data into a new cluster.
+and the commands of docs/reference-recovery.md bring the data into a new cluster.
 """
 
 import base64
@@ -23,7 +23,7 @@ MEMBERS = 6
 
 A, B, C, D, E, F = names(6)
 EVERYONE = (A, B, C)
-MANUAL = Path(__file__).parents[2] / "docs/recovery.md"
+MANUAL = Path(__file__).parents[2] / "docs/reference-recovery.md"
 DATA, SNAPSHOT = "/var/lib/keel-etcd/data", "/root/snapshot.db"
 RESTORE = f"""\
 export $(grep -E '^ETCD_(NAME|INITIAL_)' /etc/etcd/keel/etcd.env)

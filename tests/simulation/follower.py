@@ -32,7 +32,7 @@ PLACEHOLDERS = {
 }
 ASKS = ("mesh replace", "mesh leave", "mesh etcd restore")
 """The operator answers the question of these commands with yes."""
-NEW_MESH = '"Moving the data into a new mesh" in docs/recovery.md'
+NEW_MESH = '"Moving the data into a new mesh" in docs/reference-recovery.md'
 INVITE, JOIN = "mesh invite", "mesh join"
 
 

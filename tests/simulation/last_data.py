@@ -3,7 +3,7 @@
 from keel.results.errors import Exit
 from tests.simulation.fault import Fault
 
-SECTION = '"No running member has any data" in docs/recovery.md'
+SECTION = '"No running member has any data" in docs/reference-recovery.md'
 
 
 class LastData:

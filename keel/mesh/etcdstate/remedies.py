@@ -31,7 +31,7 @@ def with_key(node: Node, steps: Remedy, gone: Collection[SigningKey]) -> Remedy:
     return Remedy.of(
         f"the mesh has no recovery key, and only {name} can add one",
         when(Case.TRUSTED, [name], adding),
-        'otherwise see "Moving the data into a new mesh" in docs/recovery.md',
+        'otherwise see "Moving the data into a new mesh" in docs/reference-recovery.md',
     )
 
 
@@ -79,7 +79,7 @@ def if_stolen(holder: str, signer_name: str) -> Remedy:
     return when(Case.STOLEN, [holder], replace_root(signer_name, "to replace the root at once"))
 
 
-WITHOUT_DATA = '"No running member has any data" in docs/recovery.md'
+WITHOUT_DATA = '"No running member has any data" in docs/reference-recovery.md'
 EMPTY_CLUSTER = f"If the mesh had a cluster before, bring its data back as in {WITHOUT_DATA}"
 PATRONI_STEPS = 'If you have set up Patroni by hand, follow "Patroni" in docs/applications.md'
 BEFORE_A_RESET = f"{PATRONI_STEPS} first"

@@ -12,7 +12,7 @@ NAMES = {"berlin": "a", "oslo": "b", "paris": "c"}
 
 
 def manual(world):
-    page = (REPOSITORY / "docs/recovery.md").read_text()
+    page = (REPOSITORY / "docs/reference-recovery.md").read_text()
     section = page.partition("### No remaining member was in the cluster")[2].partition("\n#")[0]
     text = re.sub("|".join(NAMES), lambda found: NAMES[found[0]], section)
     return re.findall("`keel ([^`]+)`", text.replace("recovery.key", str(key(world))))
