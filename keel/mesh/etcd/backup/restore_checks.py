@@ -21,6 +21,7 @@ from msgspec import Struct, field
 from keel.mesh.channel import rpc
 from keel.mesh.etcd.backup.compare import one_line, printable
 from keel.mesh.etcd.backup.restore_batches import OPERATION_BYTES, Batch
+from keel.mesh.etcd.backup.restore_writes import MAX_WINDOW_BYTES
 from keel.mesh.etcd.ca.health_probe import capable_others
 from keel.mesh.etcd.errors import Cause, cause_of
 from keel.mesh.etcdmsg.formmessages import REPORT, Measure, Measured
@@ -61,7 +62,10 @@ class Demand(Struct):
     @property
     def growth_bytes(self) -> int:
         """A conservative estimate of how much the restore enlarges a database."""
-        return self.stored_bytes * 11 // 10 + SPARE_RECORDS * self.largest.size + SPARE_BYTES
+        # A transaction that has timed out may still commit, and is then stored twice.
+        repeated = min(self.stored_bytes, MAX_WINDOW_BYTES)
+        spare = SPARE_RECORDS * self.largest.size + SPARE_BYTES
+        return self.stored_bytes * 11 // 10 + repeated + spare
 
 
 class Database(Struct, frozen=True, kw_only=True):

@@ -3,10 +3,11 @@
 A transaction sets keys to fixed values, so it is safe to retry after any failure.
 
 Invariants:
-* The number of transactions in flight, the window, grows only while transactions commit well within
-  the election timeout. So a narrow link carries one at a time, and has room for heartbeats.
-* After a failure the window is 1, so that retries do not add to a congestion.
-* An error of etcd is raised only when no transaction is in flight any more.
+* The bytes in flight exceed the window by at most one transaction. The window is at most twice what
+  the link has just carried well within the election timeout. So a narrow link carries one large
+  transaction at a time, and has room for heartbeats.
+* After a failure the window is empty, so that retries do not add to a congestion.
+* An error is raised only when no transaction is in flight any more.
 """
 
 import threading
@@ -22,12 +23,13 @@ from keel.mesh.etcd.local import in_use
 from keel.ports import Deadline, Host
 from keel.ports.parallel import in_parallel
 from keel.ports.snapshots import SnapshotContent
-from keel.results.errors import EtcdError
+from keel.results.errors import EtcdError, KeelError
 from keel.spec.model import DEFAULT_ELECTION_MS
 from keel.values.types import LOCALHOST
 
 RETRY_SECONDS = 120.0  # enough for several leader elections
-MAX_WINDOW = 32
+MAX_IN_FLIGHT = 32
+MAX_WINDOW_BYTES = 4 << 20
 PROMPT_SHARE = 0.4
 """A transaction that takes more than this share of the election timeout has waited in a queue."""
 INSTANT_SECONDS = 0.002
@@ -36,6 +38,8 @@ INSTANT_SECONDS = 0.002
 
 class _Attempt(Struct, frozen=True):
     batch: Batch
+    load_bytes: int
+    """The bytes in flight at the start, including this transaction."""
     seconds: float
     error: BaseException | None
 
@@ -47,8 +51,9 @@ class Writer:
         self._host = host
         self._snapshot = snapshot
         self._prompt_seconds = PROMPT_SHARE * election_ms / 1000
-        self._window = 1
-        self._in_flight = 0
+        self._window_bytes = 0
+        self._in_flight: list[int] = []
+        """The size of each transaction."""
         self._ended: SimpleQueue[_Attempt] = SimpleQueue()
         self._retries: deque[Batch] = deque()
         self._give_up: Deadline | None = None
@@ -56,45 +61,51 @@ class Writer:
 
     def write(self, batches: Iterator[Batch]) -> None:
         """Write all transactions. Retries during a leader election, and if a lease has expired."""
-        while True:
-            while self._in_flight < self._window and (batch := self._next(batches)):
-                self._in_flight += 1
-                # With other threads than daemons, the exit after Ctrl-C would wait for etcd.
-                threading.Thread(target=self._attempt, args=(batch,), daemon=True).start()
-            if not self._in_flight:
-                return
-            attempt = self._wait()
-            if attempt.error is None:
-                self._succeeded(attempt.seconds)
-            else:
-                self._failed(attempt.batch, attempt.error)
+        try:
+            self._fill_window(batches)
+            while self._in_flight:
+                attempt = self._wait()
+                if attempt.error is None:
+                    self._succeeded(attempt)
+                else:
+                    self._failed(attempt.batch, attempt.error)
+                self._fill_window(batches)
+        except KeelError:
+            while self._in_flight:
+                self._wait()
+            raise
 
-    def _next(self, batches: Iterator[Batch]) -> Batch | None:
-        return self._retries.popleft() if self._retries else next(batches, None)
+    def _fill_window(self, batches: Iterator[Batch]) -> None:
+        while sum(self._in_flight) <= self._window_bytes and len(self._in_flight) < MAX_IN_FLIGHT:
+            batch = self._retries.popleft() if self._retries else next(batches, None)
+            if batch is None:
+                return
+            self._in_flight.append(batch.size)
+            # With other threads than daemons, the exit after Ctrl-C would wait for etcd.
+            arguments = (batch, sum(self._in_flight))
+            threading.Thread(target=self._attempt, args=arguments, daemon=True).start()
 
     def _wait(self) -> _Attempt:
         attempt = self._ended.get()
-        self._in_flight -= 1
+        self._in_flight.remove(attempt.batch.size)
         return attempt
 
-    def _succeeded(self, seconds: float) -> None:
+    def _succeeded(self, attempt: _Attempt) -> None:
+        """A prompt transaction is followed by two of its size, and a slow one by none."""
         self._give_up = None
-        if seconds > self._prompt_seconds:
-            self._window = max(1, self._window - 1)
-        elif seconds > INSTANT_SECONDS:
-            self._window = min(MAX_WINDOW, self._window + 1)
+        if INSTANT_SECONDS < attempt.seconds <= self._prompt_seconds:
+            grown = self._window_bytes + attempt.batch.size
+            self._window_bytes = min(grown, 2 * attempt.load_bytes, MAX_WINDOW_BYTES)
+        else:
+            self._window_bytes = max(0, min(self._window_bytes, sum(self._in_flight) - 1))
 
     def _failed(self, batch: Batch, error: BaseException) -> None:
         clock = self._host.clock
-        self._window = 1
+        self._window_bytes = 0
         self._give_up = self._give_up or Deadline.after(clock, RETRY_SECONDS)
-        if (
-            not isinstance(error, EtcdError)
-            or not _is_transient(error)
-            or self._give_up.passed(clock)
-        ):
-            while self._in_flight:
-                self._wait()
+        if not isinstance(error, EtcdError) or not _is_transient(error):
+            raise error
+        if self._give_up.passed(clock):
             raise error
         # Of several short leases, another one might expire during each attempt.
         self._retries += batch.by_lease() if cause_of(error) is Cause.NO_LEASE else [batch]
@@ -102,7 +113,7 @@ class Writer:
         if not self._in_flight:
             clock.sleep(1.0)
 
-    def _attempt(self, batch: Batch) -> None:
+    def _attempt(self, batch: Batch, load_bytes: int) -> None:
         started = self._host.clock.monotonic()
         failure = None
         try:
@@ -114,7 +125,9 @@ class Writer:
                 etcd.write_keys(batch.puts, batch.deletes)
         except BaseException as error:  # noqa: BLE001  # `write` raises it
             failure = error
-        self._ended.put(_Attempt(batch, self._host.clock.monotonic() - started, failure))
+        self._ended.put(
+            _Attempt(batch, load_bytes, self._host.clock.monotonic() - started, failure)
+        )
 
     def _grant(self, lease: int) -> None:
         """Grant the lease with its old ID and TTL, unless it still exists."""

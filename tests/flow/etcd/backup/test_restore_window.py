@@ -8,7 +8,7 @@ import pytest
 
 from keel.mesh.etcd.backup.compare import Change
 from keel.mesh.etcd.backup.restore_batches import BATCH, BATCH_LEASES, batches
-from keel.mesh.etcd.backup.restore_writes import MAX_WINDOW, Writer
+from keel.mesh.etcd.backup.restore_writes import MAX_IN_FLIGHT, Writer
 from keel.mesh.etcd.errors import GrpcCode
 from keel.ports.etcd import KeyValue
 from keel.results.errors import EtcdError
@@ -60,11 +60,13 @@ class Etcd:
             with self.lock:
                 self.ended += 1
 
+    def host(self, world):
+        return replace(world.host("a"), clock=self.clock, etcd_at=lambda address: self)
+
     def restore(self, world, count, *, leased=False):
         keys = [KeyValue(key=b"%05d" % n, lease=leased * (n + 1)) for n in range(count)]
-        host = replace(world.host("a"), clock=self.clock, etcd_at=lambda address: self)
         all_batches = batches(Change(key.key, key, None) for key in keys)
-        Writer(host, SNAPSHOT).write(self._counted(all_batches))
+        Writer(self.host(world), SNAPSHOT).write(self._counted(all_batches))
         assert self.written == Counter(key.key for key in keys)
 
     def _counted(self, all_batches):
@@ -77,7 +79,7 @@ def test_a_long_link_carries_several_transactions_at_a_time(world):
     together = threading.Barrier(8, timeout=PATIENCE)
     etcd = Etcd(0.5, lambda number, puts: 20 < number <= 28 and together.wait())
     etcd.restore(world, 100 * BATCH)
-    assert 8 <= etcd.most <= MAX_WINDOW
+    assert 8 <= etcd.most <= MAX_IN_FLIGHT
 
 
 def test_a_narrow_link_carries_one_transaction_at_a_time(world):
@@ -112,3 +114,42 @@ def test_leases_that_never_last_together_are_written_one_by_one(world):
             raise EtcdError(GrpcCode.NOT_FOUND, "etcdserver: requested lease not found")
 
     Etcd(0.5, one_expires).restore(world, 3 * BATCH_LEASES, leased=True)
+
+
+def test_small_keys_open_no_window_for_the_large_values_after_them(world):
+    etcd = Etcd(0.5)
+    pulled = []
+
+    def narrow(number, puts):
+        if puts[0].value:
+            etcd.clock.sleep(6)
+            threading.Event().wait(0.01)
+
+    def changes():
+        for number in range(64 * BATCH):
+            yield Change(b"a", KeyValue(key=b"a%d" % number), None)
+        for number in range(10):
+            yield Change(b"b", KeyValue(key=b"b%d" % number, value=bytes(260_000)), None)
+
+    def watched():
+        for batch in batches(changes()):
+            if batch.puts[0].value:
+                pulled.append(batch.puts[0].key)
+                assert all(key in etcd.written for key in pulled[:-2])
+            yield batch
+
+    etcd.meanwhile = narrow
+    Writer(etcd.host(world), SNAPSHOT).write(watched())
+    assert len(pulled) == 10
+
+
+def test_a_failed_read_is_raised_after_the_last_transaction_has_ended(world):
+    def changes():
+        for number in range(40 * BATCH):
+            yield Change(b"a", KeyValue(key=b"a%d" % number), None)
+        raise EtcdError(GrpcCode.UNAVAILABLE, "the connection failed")
+
+    etcd = Etcd(0.5, lambda number, puts: threading.Event().wait(0.01))
+    with pytest.raises(EtcdError, match="connection failed"):
+        Writer(etcd.host(world), SNAPSHOT).write(batches(changes()))
+    assert etcd.ended == 39
