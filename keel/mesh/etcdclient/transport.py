@@ -103,7 +103,9 @@ class Transport:
             except EtcdError as error:
                 if not isinstance(error.__cause__, NETWORK_ERRORS):
                     raise
-                _shared.pop(place, None)  # urllib3 closes the connections once nobody uses them.
+                if _shared.get(place) == (origin, connections):
+                    _shared.pop(place, None)
+                connections.close()  # Those that are in use are closed after their calls.
                 connections = None
                 if not may_repeat or error.grpc_code == GrpcCode.DEADLINE:
                     raise
