@@ -11,6 +11,7 @@ the hint names.
 from __future__ import annotations
 
 import json
+import re
 from functools import partial
 from typing import Any
 
@@ -18,7 +19,7 @@ from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name, names
 from netns.scenario import Report
-from netns.steps import etcdcluster, mesh
+from netns.steps import etcdcluster, mesh, replacing
 
 NAME = "etcd_signer"
 LINK = "5ms,0ms,0%"
@@ -67,11 +68,13 @@ def run(lab: Lab, report: Report) -> None:
 
 
 def gone_with_its_keys(lab: Lab, report: Report) -> None:
+    replacing.bring_key(lab, B, replacing.create_key(lab, A, report.note))
     lab.kill(A)
+    lab.exec(B, ["keel", "mesh", "remove", A, "--key", replacing.KEY_FILE, "--confirm", A])
     refusal = json.loads(lab.exec(B, [*SIGNER, "replace", "--json"], check=False).stdout)
-    report.note(f"a is offline, and its keys are lost: {refusal['remedy']}")
-    for one in refusal["next"][:-1]:  # The last command is the refused one.
-        lab.exec(B if one["on"] == "this node" else Name(one["on"]), one["command"].split())
+    report.note(f"a is removed, and the recovery key is lost: {refusal['remedy']}")
+    command, name = re.findall(r"`(keel mesh trust add [^`]+)` on (\w+)", refusal["remedy"])[0]
+    lab.exec(Name(name), command.split())
     lab.wait(partial(makes_root, lab), PATIENCE_SECONDS, "b to create a root")
     for step, phase in ((), "switched"), (("drop-old",), "idle"):
         argv = ["keel", "mesh", "etcd", "rotate-ca", *step, "--follow", "--json"]
