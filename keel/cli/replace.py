@@ -117,7 +117,7 @@ def replace(
 def _read_export(host: Host, source: Path, passphrase: str | None) -> signer_state.SignerState:
     if os.path.isdir(source):
         return signer_state.collect(host, store.require(host), source)
-    encrypted = signer_export.read_export(source)
+    encrypted = signer_export.read_export(host, source)
     return signer_export.decrypt(
         encrypted, prompt.read_passphrase(host.console, passphrase, twice=False)
     )

@@ -15,4 +15,5 @@ class Console(Protocol):
         """Erase the progress line. The terminal is left alone until the next message."""
 
     def asking(self) -> AbstractContextManager[None]:
-        """Leave the terminal alone while the operator answers a question."""
+        """Leave the terminal alone while the operator may be typing: at a question, or for a file
+        that may be a terminal or the pipe from another program."""

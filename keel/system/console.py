@@ -43,6 +43,7 @@ class StderrConsole:
         self._shown: str | None = None
         self._shown_at = self._step_began = clock.monotonic()
         self._is_working = True
+        self._is_asking = False
 
     def say(self, text: str) -> None:
         with self._lock:
@@ -68,9 +69,13 @@ class StderrConsole:
 
     @contextmanager
     def asking(self) -> Iterator[None]:
+        self._is_asking = True
         self.end()
-        yield
-        self._begin_step()
+        try:
+            yield
+        finally:
+            self._begin_step()
+            self._is_asking = False
 
     def start_ticking(self) -> None:
         """Call `tick` every second from now on, if the stream is a terminal."""
@@ -92,7 +97,7 @@ class StderrConsole:
             seconds = now - self._step_began
             last_line = max(self._shown_at, self._step_began)
             is_due = self._live or now - last_line >= PLAIN_TICK_SECONDS
-            if self._is_working and is_due and seconds >= QUIET_SECONDS:
+            if self._is_working and not self._is_asking and is_due and seconds >= QUIET_SECONDS:
                 self._show(self._shown or UNNAMED_STEP, f" ({seconds:.0f} s)")
 
     def _begin_step(self) -> None:

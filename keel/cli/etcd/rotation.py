@@ -143,7 +143,6 @@ def _status(host: Host, *, follow: bool) -> RotationStatus:
         needs_operator = rotation.waiting and all(wait.remedy for wait in rotation.waiting)
         at_rest = rotation.phase in (RotationPhase.IDLE, RotationPhase.SWITCHED)
         if not follow or needs_operator or at_rest:
-            host.console.end()
             return rotation
         line = progress.line(rotation, restarts.running(host, store.require(host)))
         host.console.waiting(line)

@@ -84,7 +84,7 @@ def read_strict(host: Host, path: Path | None = None, *, needed: bool = False) -
     """Read the operator's spec. A missing file means the defaults, unless it is `needed`."""
     file = path or host.paths.spec
     try:
-        raw = _read(host, file) if file == host.paths.spec else _read_named(file)
+        raw = _read(host, file) if file == host.paths.spec else _read_named(host, file)
     except DiskTrouble as trouble:
         if trouble.error_number == errno.EACCES and path is None and (seen := _as_sync_saw(host)):
             return seen
@@ -212,10 +212,11 @@ def _read(host: Host, file: Path) -> bytes | None:
         raise SpecError("", error.problem, file=file) from error
 
 
-def _read_named(file: Path) -> bytes | None:
+def _read_named(host: Host, file: Path) -> bytes | None:
     """Read the FILE of `keel spec check`, which may be a link or a pipe."""
     try:
-        return read_file(file, max_bytes=MAX_FILE_BYTES)
+        with host.console.asking():
+            return read_file(file, max_bytes=MAX_FILE_BYTES)
     except UnreadableFile as error:
         if error.error_number == errno.ENOENT:
             return None

@@ -68,7 +68,7 @@ def _open(
     if ask is None:
         copied = signer_state.collect(host, node, source)
     else:
-        copied = export.decrypt(export.read_export(source), ask())
+        copied = export.decrypt(export.read_export(host, source), ask())
     try:
         signer_record.root_for_takeover(host, node, copied)
     except Refused as refusal:

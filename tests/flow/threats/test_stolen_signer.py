@@ -115,7 +115,7 @@ def test_a_signer_that_is_cut_off_is_voted_out_and_its_root_replaced(world, has_
 
 
 def test_an_export_has_the_root_s_key_and_no_key_of_the_mesh(world):
-    encrypted = export.read_export(home(world) / "export")
+    encrypted = export.read_export(world.host("b"), home(world) / "export")
     content = b"".join(
         file.data for file in export.decrypt(encrypted, Secret(PASSPHRASE.encode())).files
     )

@@ -53,7 +53,7 @@ def new_age_identity(host: Host) -> Secret:
 def age_public_key(host: Host, key: Path) -> str | None:
     """Compute the public key of an age key. Returns None if the file has no valid private key."""
     try:
-        identities = key_text.age_identities(_read_text(key))
+        identities = key_text.age_identities(_read_text(host, key))
         if identities is None:
             return None
         public = _run(host, ("age-keygen", "-y"), stdin=identities.reveal()).split()
@@ -156,15 +156,17 @@ def _format_of(host: Host, file: Path) -> Format | None:
     return next((kind for line, kind in FIRST_LINES.items() if head.startswith(line)), None)
 
 
-def _read_text(key: Path) -> str:
+def _read_text(host: Host, key: Path) -> str:
     """A title in the file may be in any encoding, because the key itself consists of ASCII."""
-    return text_input.decode_text(text_input.read_file(key, max_bytes=MAX_KEY_BYTES), "replace")
+    with host.console.asking():
+        raw = text_input.read_file(key, max_bytes=MAX_KEY_BYTES)
+    return text_input.decode_text(raw, "replace")
 
 
 def _read_key(host: Host, file: Path, key: Path) -> str:
     """Read the key file that was given for the encrypted `file`."""
     try:
-        text = _read_text(key)
+        text = _read_text(host, key)
     except text_input.UnreadableFile as error:
         raise _bad_key(host, file, key, error.problem) from error
     is_binary = "\0" in text or text.startswith(SEALED_MAGIC.decode())

@@ -117,7 +117,9 @@ def replace(host: Host, node: Node, source: Path, ask: Callable[[], Secret] | No
     """
     previous_name = node.name_of(_require_signer_gone(host, node))
     signer_record.next_epoch(host, node)  # refuses if no epoch is left
-    encrypted = read_export(source) if ask else None  # a wrong file is refused before the prompt
+    encrypted = (
+        read_export(host, source) if ask else None
+    )  # a wrong file is refused before the prompt
     step = f"make this node the signer instead of {previous_name}, with the same root"
     host.begin((True, "sign", "this node", step))
     if ask and encrypted:
@@ -313,6 +315,8 @@ def _way_to_new_root(
 ) -> Remedy:
     replacement = run(commands.replace(node.view, [previous], commands.KEY_OPTION), "instead")
     remedy = with_key(node, when(Case.LOST, [node.name_of(previous)], replacement), [previous])
+    if node.view.recovery_key is None:
+        remedy = Remedy.of(remedy, "if you have an export of the keys, add --from FILE")
     if previous not in node.view.removed or offline:  # The removal needs the recovery key.
         return remedy
     trust = f"keel mesh trust add --root {node.name}"
@@ -328,9 +332,10 @@ def is_export(file: Path) -> bool:
     return True
 
 
-def read_export(file: Path) -> Encrypted:
+def read_export(host: Host, file: Path) -> Encrypted:
     try:
-        raw = read_file(file, max_bytes=signer_state.MAX_BYTES)
+        with host.console.asking():
+            raw = read_file(file, max_bytes=signer_state.MAX_BYTES)
     except UnreadableFile as error:
         missing = error.error_number == errno.ENOENT
         why = f"{file} does not exist" if missing else f"{file}: {error.problem}"

@@ -31,7 +31,7 @@ def issue_offline(
     `ask` prompts for the passphrase. Returns the leaf, its root and the time of the export.
     """
     store.refuse_existing(host, to, NEW_DIRECTORY)
-    encrypted = signer_export.read_export(source)  # a wrong file is refused before the prompt
+    encrypted = signer_export.read_export(host, source)  # a wrong file is refused before the prompt
     write = f"write a certificate that is valid for a week, its key and the roots to {to}"
     host.begin((True, "write", str(to), write))
     if host.machine.is_root():  # Only root can read keel's record of the members' clocks.
