@@ -122,7 +122,7 @@ def replace_ca_now(host: Host, *, confirm: str | None, follow: bool) -> Report:
     etcd restarts on all members at the same time, so writes fail for some seconds. Certificates
     that were created with `keel mesh etcd credentials NAME --out DIR` stop working, and you must
     create them again. The command lists them first, also with --dry-run. There is no rollback. If
-    the command is interrupted, run it again.
+    the command is interrupted, the timer continues the work.
 
     In a mesh with a recovery key, the command first waits up to ten seconds for another member to
     store the new root's encrypted key. If no member does, the command continues with a warning.
