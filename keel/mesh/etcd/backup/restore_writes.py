@@ -10,6 +10,7 @@ Invariants:
 * An error is raised only when no transaction is in flight any more.
 """
 
+import textwrap
 import threading
 from collections import deque
 from collections.abc import Iterator
@@ -109,7 +110,7 @@ class Writer:
             raise error
         # Of several short leases, another one might expire during each attempt.
         self._retries += batch.by_lease() if cause_of(error) is Cause.NO_LEASE else [batch]
-        self._host.console.waiting(f"Retrying a write: {error.message[:60]}")
+        self._host.console.waiting(f"Retrying a write: {textwrap.shorten(error.message, 60)}")
         if not self._in_flight:
             clock.sleep(1.0)
 
