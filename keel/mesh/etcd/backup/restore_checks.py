@@ -62,10 +62,12 @@ class Demand(Struct):
     @property
     def growth_bytes(self) -> int:
         """A conservative estimate of how much the restore enlarges a database."""
-        # A transaction that has timed out may still commit, and is then stored twice.
-        repeated = min(self.stored_bytes, MAX_WINDOW_BYTES)
-        spare = SPARE_RECORDS * self.largest.size + SPARE_BYTES
-        return self.stored_bytes * 11 // 10 + repeated + spare
+        return self.stored_bytes * 11 // 10 + SPARE_RECORDS * self.largest.size + SPARE_BYTES
+
+    @property
+    def needed_bytes(self) -> int:
+        """The growth if the transactions in flight time out, commit anyway, and are repeated."""
+        return self.growth_bytes + min(self.stored_bytes, MAX_WINDOW_BYTES)
 
 
 class Database(Struct, frozen=True, kw_only=True):
@@ -108,15 +110,15 @@ def require(host: Host, node: Node, demand: Demand) -> None:
     for address, database in databases.items():  # before the transactions (K2)
         name = _name(node, address)
         if database is not None:
-            _require_quota(name, database, demand.growth_bytes)
+            _require_quota(name, database, demand.needed_bytes)
         elif address in online:  # All members have the same data.
             own = host.etcd_at(LOCALHOST).status()
             estimate = Database(status=own, quota_bytes=_announced_quota(node, address))
-            _require_quota(name, estimate, demand.growth_bytes)
+            _require_quota(name, estimate, demand.needed_bytes)
         else:
             host.console.say(f"Cannot query etcd on {name}, so the quota of {name} is not checked.")
     _require_reports(node, [one for one in databases if databases[one] and one not in online])
-    _require_disks(host, node, reports, databases, demand.growth_bytes)
+    _require_disks(host, node, reports, databases, demand.needed_bytes)
     _rehearse(host, demand.largest)
     if demand.longest is not demand.largest:
         _rehearse(host, demand.longest)
