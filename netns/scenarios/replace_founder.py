@@ -21,12 +21,17 @@ LINK = "5ms,0ms,0%"
 MEMBERS = 4
 
 A, B, C, D = names(4)
+MIXED = (B, D)
+RENEW = ["keel", "mesh", "etcd", "renew"]
 
 
 def run(lab: Lab, report: Report) -> None:
     mesh.join_all(lab, (A, B, C), with_key=True)
+    lab.exec(B, RENEW)
     replacing.provide(lab, B, replacing.SURVIVING_PROGRAM)
-    key = replacing.take_key(lab, A)
+    has_key = lab.exec(A, ["test", "-e", replacing.KEY_FILE], check=False).returncode == 0
+    # The previous release creates a mesh without a key.
+    key = replacing.take_key(lab, A) if has_key else replacing.create_key(lab, A, report.note)
     certificates = replacing.certificates_that_die(lab, report, A, (A, B, C), signer=A)
     replacing.bring_key(lab, B, key)
     writer = Writer(lab, B)
@@ -47,6 +52,8 @@ def run(lab: Lab, report: Report) -> None:
     replacing.expect_program_works(lab, report, B)
     replacing.expect_revoked(lab, report, (B, C, D), certificates)
     replacing.expect_locked_out(lab, report, [A], machines)
+    lab.exec(C, RENEW)
+    report.note("the first signer has renewed b's certificate, and the new signer c's")
 
 
 def names_follow(lab: Lab, report: Report) -> None:
