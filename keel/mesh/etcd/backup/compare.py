@@ -37,21 +37,24 @@ class Change(Struct, frozen=True):
 
 
 class Progress:
-    """Shows the percentage of keys that have been read. `total` counts the keys of both sides."""
+    """Shows which percentage of `total` is done. A comparison counts the keys of both sides."""
 
     def __init__(self, host: Host, what: str, total: int) -> None:
         self._console = host.console
         self._pace = Pace(host.clock)
         self._what = what
         self._total = total
-        self._read = 0
+        self._done = 0
+
+    def advance(self, amount: int) -> None:
+        self._done += amount
+        if self._pace.due():
+            percent = 100 * self._done // max(self._done, self._total)
+            self._console.waiting(f"{self._what}: {percent}% done")
 
     def counted(self, keys: Iterable[KeyValue]) -> Iterator[KeyValue]:
         for key in keys:
-            self._read += 1
-            if self._pace.due():
-                percent = 100 * self._read // max(self._read, self._total)
-                self._console.waiting(f"{self._what}: {percent}% done")
+            self.advance(1)
             yield key
 
 

@@ -27,7 +27,7 @@ cluster's revision, take the snapshot, record it, write, and remove the record.
 
 import os
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
@@ -56,6 +56,7 @@ from keel.mesh.etcdstate.remedies import PATRONI_STEPS
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
 from keel.ports import Host
+from keel.ports.etcd import KeyValue
 from keel.ports.snapshots import SnapshotContent
 from keel.results.errors import DiskTrouble, Refused
 from keel.results.outcome import Plan, Row
@@ -94,6 +95,8 @@ class Survey(Struct):
     """For each protected prefix, the number of keys that differ. `counts` omits these keys."""
     overrides: bool = False
     """--prefix selects protected keys."""
+    size_bytes: int = 0
+    """The size of all transactions. Only the checks count it."""
 
     def add(self, kind: str, key: bytes) -> None:
         self.counts[kind] += 1
@@ -204,8 +207,9 @@ def restore(host: Host, request: Request, confirm: Callable[[Survey], bool]) -> 
                 raise _no_undo(problem)
             restore_record.begin(host, order, undo)
             host.console.say(f"The snapshot {undo} has the data from before the restore.")
-            changes = _compare(host, request, snapshot, revision, "Restoring the keys")
-            Writer(host, snapshot).write(_batches(order, changes, done))
+            changes = _compare(request.scope, snapshot, _live(host, request.scope, revision))
+            writer = Writer(host, snapshot, total_bytes=expected.size_bytes)
+            writer.write(_batches(order, changes, done))
         if has_work:
             restore_record.complete(host, order, undo, current)
         else:
@@ -276,24 +280,27 @@ def _check(
         is_partial=request.scope != Scope(), overrides=bool(order.protection.overridden)
     )
     demand = restore_checks.Demand()
-    revision = host.etcd_at(LOCALHOST).count_keys().revision
-    changes = _compare(host, request, snapshot, revision, "Comparing the snapshot with the cluster")
+    etcd, scope = host.etcd_at(LOCALHOST), request.scope
+    live = _live(host, scope, etcd.count_keys().revision)
+    count = etcd.read_range(*prefix_range(scope.prefix), limit=0, revision=0).count
+    progress = Progress(host, "Comparing the snapshot with the cluster", len(snapshot) + count)
+    changes = _compare(scope, progress.counted(snapshot), progress.counted(live))
     for batch in _batches(order, changes, survey):
         demand.add(batch)
+        survey.size_bytes += batch.size
     if survey.writes:
         restore_checks.require(host, node, demand)
     return survey
 
 
-def _compare(
-    host: Host, request: Request, snapshot: SnapshotContent, revision: int, what: str
-) -> Iterator[Change]:
-    """Yield the differences within the request's scope (R5)."""
-    etcd, scope = host.etcd_at(LOCALHOST), request.scope
-    keys = read_all(etcd, host.clock, revision, prefix=scope.prefix, or_newer=True)
-    live = etcd.read_range(*prefix_range(scope.prefix), limit=0, revision=0)
-    progress = Progress(host, what, len(snapshot) + live.count)
-    changes = differences(progress.counted(snapshot), progress.counted(keys))
+def _live(host: Host, scope: Scope, revision: int) -> Iterator[KeyValue]:
+    etcd = host.etcd_at(LOCALHOST)
+    return read_all(etcd, host.clock, revision, prefix=scope.prefix, or_newer=True)
+
+
+def _compare(scope: Scope, then: Iterable[KeyValue], now: Iterable[KeyValue]) -> Iterator[Change]:
+    """Yield the differences within the scope (R5)."""
+    changes = differences(then, now)
     return (change for change in changes if change.now is None or not scope.only_missing)
 
 

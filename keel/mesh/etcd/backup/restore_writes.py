@@ -6,7 +6,7 @@ Invariants:
 * The bytes in flight exceed the window by at most one transaction. The window is at most twice what
   the link has just carried well within the election timeout. So a narrow link carries one large
   transaction at a time, and has room for heartbeats.
-* After a failure the window is empty, so that retries do not add to a congestion.
+* After a timeout or a lost connection the window is empty, so that retries add to no congestion.
 * An error is raised only when no transaction is in flight any more.
 """
 
@@ -18,6 +18,7 @@ from queue import SimpleQueue
 
 from msgspec import Struct
 
+from keel.mesh.etcd.backup.compare import Progress
 from keel.mesh.etcd.backup.restore_batches import Batch
 from keel.mesh.etcd.errors import Cause, GrpcCode, cause_of
 from keel.mesh.etcd.local import in_use
@@ -46,12 +47,13 @@ class _Attempt(Struct, frozen=True):
 
 
 class Writer:
-    def __init__(self, host: Host, snapshot: SnapshotContent) -> None:
+    def __init__(self, host: Host, snapshot: SnapshotContent, *, total_bytes: int) -> None:
         loaded = in_use.loaded_settings(host)
         election_ms = loaded.election_ms if loaded else DEFAULT_ELECTION_MS
         self._host = host
         self._snapshot = snapshot
         self._prompt_seconds = PROMPT_SHARE * election_ms / 1000
+        self._progress = Progress(host, "Restoring the keys", total_bytes)
         self._window_bytes = 0
         self._in_flight: list[int] = []
         """The size of each transaction."""
@@ -94,6 +96,7 @@ class Writer:
     def _succeeded(self, attempt: _Attempt) -> None:
         """A prompt transaction is followed by two of its size, and a slow one by none."""
         self._give_up = None
+        self._progress.advance(attempt.batch.size)
         if INSTANT_SECONDS < attempt.seconds <= self._prompt_seconds:
             grown = self._window_bytes + attempt.batch.size
             self._window_bytes = min(grown, 2 * attempt.load_bytes, MAX_WINDOW_BYTES)
@@ -102,15 +105,18 @@ class Writer:
 
     def _failed(self, batch: Batch, error: BaseException) -> None:
         clock = self._host.clock
-        self._window_bytes = 0
         self._give_up = self._give_up or Deadline.after(clock, RETRY_SECONDS)
         if not isinstance(error, EtcdError) or not _is_transient(error):
             raise error
         if self._give_up.passed(clock):
             raise error
-        # Of several short leases, another one might expire during each attempt.
-        self._retries += batch.by_lease() if cause_of(error) is Cause.NO_LEASE else [batch]
-        self._host.console.waiting(f"Retrying a write: {textwrap.shorten(error.message, 60)}")
+        if cause_of(error) is Cause.NO_LEASE:
+            # Of several short leases, another one might expire during each attempt.
+            self._retries += batch.by_lease()
+        else:
+            self._window_bytes = 0
+            self._retries.append(batch)
+            self._host.console.waiting(f"Retrying a write: {textwrap.shorten(error.message, 60)}")
         if not self._in_flight:
             clock.sleep(1.0)
 

@@ -66,7 +66,7 @@ class Etcd:
     def restore(self, world, count, *, leased=False):
         keys = [KeyValue(key=b"%05d" % n, lease=leased * (n + 1)) for n in range(count)]
         all_batches = batches(Change(key.key, key, None) for key in keys)
-        Writer(self.host(world), SNAPSHOT).write(self._counted(all_batches))
+        Writer(self.host(world), SNAPSHOT, total_bytes=1).write(self._counted(all_batches))
         assert self.written == Counter(key.key for key in keys)
 
     def _counted(self, all_batches):
@@ -139,7 +139,7 @@ def test_small_keys_open_no_window_for_the_large_values_after_them(world):
             yield batch
 
     etcd.meanwhile = narrow
-    Writer(etcd.host(world), SNAPSHOT).write(watched())
+    Writer(etcd.host(world), SNAPSHOT, total_bytes=1).write(watched())
     assert len(pulled) == 10
 
 
@@ -151,5 +151,18 @@ def test_a_failed_read_is_raised_after_the_last_transaction_has_ended(world):
 
     etcd = Etcd(0.5, lambda number, puts: threading.Event().wait(0.01))
     with pytest.raises(EtcdError, match="connection failed"):
-        Writer(etcd.host(world), SNAPSHOT).write(batches(changes()))
+        Writer(etcd.host(world), SNAPSHOT, total_bytes=1).write(batches(changes()))
     assert etcd.ended == 39
+
+
+def test_the_progress_counts_the_bytes_that_are_written(world):
+    keys = [KeyValue(key=b"a%d" % number) for number in range(BATCH)]
+    keys += (KeyValue(key=b"b%d" % number, value=bytes(260_000)) for number in range(4))
+    wanted = list(batches(Change(key.key, key, None) for key in keys))
+    host = world.host("a")
+    slow = SimpleNamespace(write_keys=lambda puts, deletes: host.clock.sleep(3))
+    total = sum(batch.size for batch in wanted)
+    writer = Writer(replace(host, etcd_at=lambda address: slow), SNAPSHOT, total_bytes=total)
+    writer.write(iter(wanted))
+    shown = [line for line in host.console.waited if line.startswith("Restoring")]
+    assert shown == [f"Restoring the keys: {percent}% done" for percent in (0, 25, 50, 75, 100)]
