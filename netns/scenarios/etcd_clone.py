@@ -87,7 +87,7 @@ def copy_joins(lab: Lab, report: Report) -> None:
 
 
 def has_alerted(lab: Lab, name: Name) -> bool:
-    return "(clone)" in lab.journal(name, "-u", "keel-mesh-etcd", "-u", "keel-passes")
+    return "(clone)" in lab.journal(name, "-u", "keel-*")
 
 
 def hints(lab: Lab, name: Name) -> dict[str, str]:
