@@ -1,7 +1,5 @@
 """So many voters have lost their data that the others are no quorum. The hints lead to a reset."""
 
-import re
-
 import pytest
 
 from keel.mesh.etcdstate import Lived
@@ -120,28 +118,25 @@ def test_without_a_key_a_dead_voter_and_a_signer_without_data_are_repaired(tmp_p
     world.timers(*"ab", rounds=2)
     line = f"{command(hint_of(world, 'a', 'etcd-no-quorum'), 'mesh replace')} --yes"
     assert elsewhere(refusal(world, "a", line)) == "b"
-    votes = refusal(world, "b", line)["remedy"]
-    for vote, voter in re.findall(r"`keel ([^`]+)` on (\w+) to vote", votes):
-        run(world, voter, vote)
-        world.settle()
-    join(world, "x", run(world, "b", line))
+    add_key, again = refusal(world, "b", line)["next"]
+    assert (add_key["on"], again["on"]) == ("a", "this node")
+    key = str(world.host("a").paths.root / "recovery.key")
+    run(world, "a", add_key["command"].removeprefix("keel ").replace("FILE", key))
+    world.settle()
+    line = again["command"].removeprefix("keel ").replace("FILE", key)
+    join(world, "x", run(world, "b", f"{line} --yes"))
     assert_serving(world, "abx")
 
 
-def test_without_a_key_a_dead_signer_and_a_voter_without_data_are_repaired(tmp_path):
+def test_without_a_key_a_dead_senior_member_leaves_the_data_for_a_new_mesh(tmp_path):
     world = three_voters(tmp_path)
     die(world, "a")
     lose(world, "b")
     world.timers(*"bc", rounds=2)
     line = command(hint_of(world, "c", "etcd-no-quorum"), "mesh replace")
     line += f" --from {disk_of(world, 'a')} --yes"
-    for vote, voter in re.findall(
-        r"`keel ([^`]+)` on (\w+) to vote", refusal(world, "c", line)["remedy"]
-    ):
-        run(world, voter, vote)
-        world.settle()
-    join(world, "x", run(world, "c", line))
-    assert_serving(world, "bcx")
+    assert "Moving the data into a new mesh" in refusal(world, "c", line)["remedy"]
+    run(world, "c", f"{RESET} --only-snapshot")
 
 
 @pytest.mark.parametrize("newest", "ab", ids=["on the sound disk", "on a restored disk"])

@@ -221,14 +221,10 @@ def test_text_from_another_member_must_be_printable(idle):
         refused_clients.RefusedClient(address=LOCALHOST, count=1, last=now, error="\x1b")
 
 
-@pytest.mark.parametrize("has_recovery_key", [False, True])
-def test_an_export_is_advised_only_without_a_recovery_key(world, has_recovery_key):
-    if has_recovery_key:
-        key = world.host("a").paths.root / "recovery.key"
-        assert typed(world, "a", f"mesh recovery-key {key}")[0] == 0
+def test_the_end_of_a_rotation_is_reported_without_a_further_step(world):
     drop_old(world)
     until(world, RotationPhase.IDLE)
     host = world.host("a")
     report = rotation_cli._report(host, signer.fetch_status(host, world.loaded("a")))
     assert report.text.startswith("Replaced the root certificate.")
-    assert any("signer export" in note for note in report.notes) != has_recovery_key
+    assert not report.notes
