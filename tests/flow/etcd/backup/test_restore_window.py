@@ -14,6 +14,7 @@ from keel.ports.etcd import KeyValue
 from keel.results.errors import EtcdError
 from keel.values.record_types import replace
 from tests.flow.arranged import given
+from tests.flow.etcd.backup import restore_kit
 from tests.flow.growing import three_in_a_cluster
 
 world = given(three_in_a_cluster)
@@ -166,3 +167,34 @@ def test_the_progress_counts_the_bytes_that_are_written(world):
     writer.write(iter(wanted))
     shown = [line for line in host.console.waited if line.startswith("Restoring")]
     assert shown == [f"Restoring the keys: {percent}% done" for percent in (0, 25, 50, 75, 100)]
+
+
+def test_a_restore_measures_its_progress_against_all_its_writes(world):
+    restore_kit.fill(world, 4 * BATCH)
+    file = restore_kit.snapshot(world)
+    restore_kit.delete_all(world)
+    host = world.host("a")
+    world.net.nodes["a"].effects.crash_on = lambda text: "etcd txn" in text and host.clock.sleep(3)
+    restore_kit.restored(host, file)
+    shown = [line for line in host.console.waited if line.startswith("Restoring the keys")]
+    assert shown == [f"Restoring the keys: {percent}% done" for percent in (25, 50, 75, 100)]
+
+
+def test_an_expired_lease_does_not_empty_the_window(world):
+    together = threading.Barrier(BATCH_LEASES, timeout=PATIENCE)
+
+    def expires_last(number, puts):
+        if len(puts) == 1:
+            together.wait()
+        elif puts[0].lease:
+            while etcd.ended < 4:
+                threading.Event().wait(0.01)
+            threading.Event().wait(0.05)
+            raise EtcdError(GrpcCode.NOT_FOUND, "etcdserver: requested lease not found")
+
+    keys = [KeyValue(key=b"a%d" % number) for number in range(4 * BATCH)]
+    keys += (KeyValue(key=b"b%d" % n, lease=n + 1) for n in range(BATCH_LEASES))
+    etcd = Etcd(0.5, expires_last)
+    writer = Writer(etcd.host(world), SNAPSHOT, total_bytes=1)
+    writer.write(batches(Change(key.key, key, None) for key in keys))
+    assert len(etcd.written) == len(keys)
