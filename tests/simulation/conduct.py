@@ -27,7 +27,7 @@ CHANGE = re.compile(rf"etcd answer |(stop|restart) {ETCD_UNIT}")
 """The effects that change something other than a file."""
 OBSERVATIONS = re.compile(
     r"run/|var/lib/keel/mesh/(reach.json|clock.json|told-removed)"
-    r"|var/lib/keel/snapshots/(salvaged|failure.json)|.*keel-tmp$"
+    r"|var/lib/keel/etcd/restored.json|var/lib/keel/snapshots/(salvaged|failure.json)|.*keel-tmp$"
 )
 """A command's checks may store what they have seen, use a working copy, and pass records on."""
 JOIN_KEYS = "var/lib/keel/mesh/pending-join/"

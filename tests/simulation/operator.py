@@ -126,7 +126,7 @@ class Operator:
         for trouble in troubles:
             if trouble.code == "disk-space":
                 self._follow(trouble)
-                self._expel_everywhere()  # The full disk may have stopped that command.
+        self._expel_everywhere()  # A full disk or an absent member may have stopped that command.
         critical = [trouble for trouble in troubles if trouble.is_critical]
         for trouble in critical:
             self._follow(trouble)
