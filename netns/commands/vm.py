@@ -33,6 +33,11 @@ KERNEL_OPTIONS = (
     " cryptomgr.notests mitigations=off init_on_alloc=0 norandmaps"  # These options save time.
 )
 
+# An emulated processor is about thirty times slower. Three members then miss their timeouts, and
+# the retries keep the guest overloaded. So the guest takes its time stamp counter for one of
+# 7.5 GHz. On a real counter of 2.5 GHz, the guest's clock runs at a third of the real speed.
+SLOW_CLOCK = "tsc_early_khz=7500000 tsc=reliable"
+
 # The kernel rewrites its own code when a netfilter hook gets its first chain or loses its last one.
 # With one thread for each processor, QEMU 7.2 can keep its translation of the half-written code if
 # another processor runs that code meanwhile. The guest then panics with `Oops: int3`. So the guest
@@ -125,12 +130,13 @@ def run_guest(disk: Path, results: Path) -> None:
     boot = image.layer("guest") / "root/boot"
     has_kvm = kvm_works(boot)
     say("booting the guest with KVM" if has_kvm else "KVM does not work here; emulating the guest")
+    options = KERNEL_OPTIONS if has_kvm else f"{KERNEL_OPTIONS} {SLOW_CLOCK}"
     argv = [
         *qemu(boot, KVM if has_kvm else EMULATION, results / "console"),
         *("-initrd", str(boot / "initrd"), "-device", "virtio-rng-pci"),
         *("-drive", f"file={disk},format=raw,if=virtio,cache=unsafe"),
         *("-virtfs", f"local,path={results},mount_tag=results,security_model=none"),
-        *("-append", f"root=/dev/vda rootfstype=ext4 rw init=/init {KERNEL_OPTIONS}"),
+        *("-append", f"root=/dev/vda rootfstype=ext4 rw init=/init {options}"),
     ]
     try:
         subprocess.run(argv, stdin=subprocess.DEVNULL, timeout=LONGEST_SECONDS, check=True)
