@@ -46,7 +46,7 @@ from keel.results import rule_names
 from keel.results.errors import KeelError, LockHeld, PeerError, Refused, after_change
 from keel.results.outcome import Done, Incomplete, Plan, Result
 from keel.values.record_types import replace
-from keel.values.types import SigningKey
+from keel.values.types import Fingerprint, SigningKey
 
 ROOT_CREATED = "etcd/root g1 created"  # programs match this entry of `changed`
 ROOT_FILES = ("intermediate", "leaf", "trust.pem", "crl.der", "holder", "grants.jsonl", "roots")
@@ -252,6 +252,14 @@ def _peer(ledger: Ledger, member: Member, reply: Answered[ProbeAnswer] | KeelErr
     )
 
 
+def _with_signing_root(peer: Peer, state: State, root: Fingerprint | None) -> Peer:
+    """During a rotation, a member may name the other one of the signer's two roots."""
+    trusted = {certs.fingerprint(one) for one in state.roots}
+    if root is None or peer.answer is None or peer.answer.root not in trusted:
+        return peer
+    return replace(peer, answer=replace(peer.answer, root=root))
+
+
 def _view(state: State, peers: tuple[Peer, ...], without: frozenset[SigningKey]) -> FormView:
     host = state.host
     node = state.node
@@ -270,6 +278,7 @@ def _view(state: State, peers: tuple[Peer, ...], without: frozenset[SigningKey])
     listed = member_list.MemberList()
     if formed:
         listed = member_list.best_known(host, local_status.ask_local(host, listing=True).status, ())
+        peers = tuple(_with_signing_root(peer, state, root) for peer in peers)
     return FormView(
         name=node.name,
         key=node.key,

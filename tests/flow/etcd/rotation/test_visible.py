@@ -228,3 +228,13 @@ def test_the_end_of_a_rotation_is_reported_without_a_further_step(world):
     report = rotation_cli._report(host, signer.fetch_status(host, world.loaded("a")))
     assert report.text.startswith("Replaced the root certificate.")
     assert not report.notes
+
+
+def test_form_does_not_take_the_new_root_for_a_foreign_one(idle):
+    start(idle)
+    for name in "bcab":
+        typed(idle, name, "mesh sync")
+        typed(idle, name, "mesh etcd tend")
+        status, formed = document(idle, "a", "mesh etcd form")
+        assert status == 0, formed
+    until(idle, RotationPhase.SWITCHED)
