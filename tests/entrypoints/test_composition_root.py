@@ -2,6 +2,8 @@
 
 import ast
 import io
+import os
+import select
 import subprocess
 import sys
 from pathlib import Path
@@ -87,3 +89,17 @@ def test_a_closed_stderr_does_not_stop_a_verbose_command(tmp_path, stderr):
     host = compose(verbose=True, stderr=stderr, paths=Paths(tmp_path))
     assert host.proc.run(["echo", "done"]).stdout == b"done\n"
     assert stderr.getvalue() in ("", "+ echo done\n")
+
+
+def test_a_command_that_waits_shows_its_seconds_on_a_terminal():
+    code = (
+        "import sys; from keel.entrypoints.command import TREE, parser, _compose;"
+        "_compose(parser.parse(TREE, ['mesh', 'status']), sys.stderr); sys.stdin.read()"
+    )
+    ours, theirs = os.openpty()
+    argv = [sys.executable, "-c", code]
+    with subprocess.Popen(argv, cwd=REPOSITORY, stdin=subprocess.PIPE, stderr=theirs):
+        is_shown = select.select([ours], [], [], 40)[0] and b"Working (" in os.read(ours, 100)
+    os.close(ours)
+    os.close(theirs)
+    assert is_shown

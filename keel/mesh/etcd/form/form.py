@@ -31,7 +31,7 @@ from keel.mesh.etcd.form.form_plan import Action, FormView, Peer
 from keel.mesh.etcd.local import status as local_status
 from keel.mesh.etcdmsg import PROBE_SECONDS, Ask, ProbeAnswer, TakeGrant, formmessages
 from keel.mesh.etcdmsg.formmessages import RESERVE, EnrolledAnswer, Reserve, ReserveAnswer
-from keel.mesh.etcdpki import certs
+from keel.mesh.etcdpki import bundle, certs
 from keel.mesh.etcdpki.ledger import Ledger, first_granted, granted_to
 from keel.mesh.etcdstate import Stage, Wanted, files, reservationfile, signer
 from keel.mesh.etcdstate.bootstraps import BOOTSTRAP_SIZE, current_attempt
@@ -254,7 +254,7 @@ def _peer(ledger: Ledger, member: Member, reply: Answered[ProbeAnswer] | KeelErr
 
 def _with_signing_root(peer: Peer, state: State, root: Fingerprint | None) -> Peer:
     """During a rotation, a member may name the other one of the signer's two roots."""
-    trusted = {certs.fingerprint(one) for one in state.roots}
+    trusted = bundle.fingerprints(state.roots)
     if root is None or peer.answer is None or peer.answer.root not in trusted:
         return peer
     return replace(peer, answer=replace(peer.answer, root=root))

@@ -10,12 +10,14 @@ from keel.mesh.etcd.credentials import refused_clients
 from keel.mesh.etcd.rotation import signer
 from keel.mesh.etcd.rotation.member import may_be_open
 from keel.mesh.etcd.rotation.phases import RotationPhase, RotationSummary
+from keel.mesh.etcdpki.bundle import encode_bundle
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import REFUSED_CLIENTS, ROTATION_PHASE, SOCKETS
 from keel.ports import Completed
 from keel.results.errors import DeadlinePassed
 from keel.values.types import LOCALHOST
+from tests.etcdpki import make as pki
 from tests.flow.arranged import arranged, given
 from tests.flow.commands import document, typed
 from tests.flow.etcd.rotation.rotation_kit import drop_old, start, until
@@ -238,3 +240,9 @@ def test_form_does_not_take_the_new_root_for_a_foreign_one(idle):
         status, formed = document(idle, "a", "mesh etcd form")
         assert status == 0, formed
     until(idle, RotationPhase.SWITCHED)
+
+
+def test_form_still_refuses_a_root_that_the_signer_does_not_trust(idle):
+    idle.host("b").paths.etcd_trust.write_bytes(encode_bundle([pki.root(generation=9).certificate]))
+    status, error = document(idle, "a", "mesh etcd form")
+    assert (status, error["rule"]) == (3, "form-other-root")
