@@ -1,6 +1,7 @@
 """Writes a small bbolt database as etcd has it, with one leaf page for each bucket."""
 
 import json
+from collections.abc import Sequence
 
 from keel.system import boltdb
 
@@ -44,6 +45,7 @@ def database(
     applied: int = 0,
     term: int = 0,
     is_learner: dict[int, bool] | None = None,
+    raft_voters: Sequence[int] = (),
 ) -> bytes:
     """The pages are: two headers, the root, the keys, the leases, and `rest`. `bumped` adds the
     empty record that `etcdutl snapshot restore --bump-revision` leaves."""
@@ -64,7 +66,8 @@ def database(
     first_pages = {b"key": 3, b"lease": 3 + len(keys) // PAGE}
     buckets = [(name, boltdb.BUCKET.pack(page, 0)) for name, page in first_pages.items()]
     numbers = [(b"consistent_index", applied.to_bytes(8)), (b"term", term.to_bytes(8))]
-    meta = boltdb.BUCKET.pack(0, 0) + leaf(numbers)
+    conf_state = json.dumps({"voters": sorted(raft_voters), "auto_leave": False}).encode()
+    meta = boltdb.BUCKET.pack(0, 0) + leaf([(b"confState", conf_state), *numbers])
     listed = [
         (b"%x" % id, json.dumps({"id": id, **({"isLearner": True} if learner else {})}).encode())
         for id, learner in (is_learner or {}).items()

@@ -8,7 +8,8 @@ The fake shares these traits with the real etcd. IDs follow from the token and t
 cluster state is ignored if there is data. Wiped members that start as `new` bootstrap a second,
 empty cluster with the same ID. There is at most one learner, and none is added while a voter is
 disconnected. A dead learner that had caught up can be promoted. A removed member exits with status
-0. A change can take effect although its response is lost.
+0. A change can take effect although its response is lost. The database's bucket `members` keeps a
+promoted voter as a learner, and Raft's list in the database follows only with the next write.
 """
 
 from __future__ import annotations
@@ -93,6 +94,8 @@ class Member:
     name: str = ""
     client_urls: tuple[str, ...] = ()
     caught_up: bool = False
+    promoted_at: int = 0
+    """The index of its promotion; 0 for a founder and for a learner."""
 
     def listed(self) -> EtcdMember:
         return EtcdMember(
@@ -762,7 +765,7 @@ class FakeGateway:
                     GrpcCode.PRECONDITION,
                     "etcdserver: can only promote a learner member which is in sync with leader",
                 )
-            member.learner = False
+            member.learner, member.promoted_at = False, process.cluster.index + 1
 
     def remove(self, member_id: int) -> None:
         with self._change("remove", f"{member_id:x}") as process:
@@ -1013,7 +1016,8 @@ def _database(cluster: Cluster) -> bytes:
         bumped=bumped,
         applied=cluster.index,
         term=cluster.term,
-        is_learner={member.id: member.learner for member in cluster.members.values()},
+        is_learner={m.id: m.learner or bool(m.promoted_at) for m in cluster.members.values()},
+        raft_voters=[m.id for m in cluster.voters() if m.promoted_at < cluster.index],
     )
 
 
