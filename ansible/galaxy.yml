@@ -1,7 +1,7 @@
 ---
 namespace: keel
 name: cluster
-version: 0.12.0
+version: 0.13.0
 description: Sets up and operates a keel mesh with etcd on Debian servers
 readme: README.md
 repository: ""

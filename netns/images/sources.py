@@ -31,7 +31,7 @@ class Release:
 
 
 PREVIOUS = Release(
-    version="0.11.0", commit="ef4a32becdda15b423c95b2d49985721071567bf", image="released"
+    version="0.12.0", commit="a976c8a387ee031431408138a727a021c089b4ea", image="released"
 )
 """The release that upgrades are tested from. Each release updates it, together with tests/state."""
 RELEASE_0_4 = Release(

@@ -28,22 +28,22 @@ IMAGE = "released"
 MEMBERS = 6
 
 A, B, C, D, E, F = EVERYONE = names(6)
-"""The first three are the saved mesh, and a is its signer. A new d, which has no etcd, takes the
-place of the saved one."""
+"""The first three are the saved mesh, and a is its signer. d joins without etcd."""
 VOTERS = (A, B, C, E, F)
 NAT = {E: Nat.RANDOM, F: Nat.RANDOM}
 COPIES = "/srv/copies"
+DIVERGED = "/var/lib/keel/snapshots/diverged-20270109T130133Z.db"
 PASSES = (("keel", "mesh", "sync"), ("keel", "mesh", "etcd", "tend"))
 
 
 def run(lab: Lab, report: Report) -> None:
     keptstate.PREVIOUS.restore(lab, report)
-    lab.wait(partial(succeeds, lab, B, PASSES[0]), PATIENCE_SECONDS, "b to have the removal")
     bridges.edit_spec(lab, D, bridges.RANGE)
     token = mesh.invite(lab, B)
     lab.exec(D, [*mesh.JOIN, "--no-etcd"], input=f"{token}\n", timeout=mesh.JOIN_SECONDS)
     writer = Writer(lab, B)
     upgrade(lab, report, C, E)
+    restore_diverged_data(lab, report)
     reboot_beside_previous(lab, report)
     writer.judge(report, (A, B, C))
     power_cut_beside_previous(lab, report)
@@ -60,6 +60,13 @@ def run(lab: Lab, report: Report) -> None:
         keptstate.PREVIOUS.expect_keys(lab, report, name)
     writer.judge(report, VOTERS)
     keptstate.PREVIOUS.restore_copy(lab, report, C)
+
+
+def restore_diverged_data(lab: Lab, report: Report) -> None:
+    """The previous release has saved c's diverged data, and only that file has the key `paid`."""
+    lab.exec(C, ["keel", "mesh", "etcd", "restore", DIVERGED, "--only-missing"])
+    report.expect(etcdcluster.get(lab, A, "paid") == "yes", "c's saved data has restored a key")
+    lab.exec(C, ["mv", DIVERGED, "/root"])
 
 
 def reboot_beside_previous(lab: Lab, report: Report) -> None:

@@ -30,7 +30,6 @@ def run(lab: Lab, report: Report) -> None:
     lab.exec(B, RENEW)
     replacing.provide(lab, B, replacing.SURVIVING_PROGRAM)
     has_key = lab.exec(A, ["test", "-e", replacing.KEY_FILE], check=False).returncode == 0
-    # The previous release creates a mesh without a key.
     key = replacing.take_key(lab, A) if has_key else replacing.create_key(lab, A, report.note)
     certificates = replacing.certificates_that_die(lab, report, A, (A, B, C), signer=A)
     replacing.bring_key(lab, B, key)

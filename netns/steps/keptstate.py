@@ -149,13 +149,19 @@ OLDER = (
         has_webhook=True,
         lost_voter=Name("d"),
     ),
+    # a is the signer, and has come back from a backup.
+    KeptState(
+        "ef4a32be",
+        datetime(2028, 1, 4, tzinfo=UTC),
+        copy="b-4f3e7fea-3004fe0c-20270105T202228Z.age",
+        lost_voter=Name("d"),
+    ),
 )
 """The releases before the previous one, from 0.1 on."""
 PREVIOUS = KeptState(
-    "ef4a32be",
-    datetime(2028, 1, 4, tzinfo=UTC),
-    copy="b-4f3e7fea-3004fe0c-20270105T202228Z.age",
-    lost_voter=Name("d"),
+    "a976c8a3",
+    datetime(2028, 1, 8, tzinfo=UTC),
+    copy="b-76b4fcff-57158a64-20270109T130334Z.age",
 )
-"""a is the signer, and has come back from a backup. The members have an IPv4 range, and send their
-alerts to a command."""
+"""a is the signer, and has come back from a backup. a and c have rejoined etcd as learners, and
+c still has its diverged data. The members have an IPv4 range, and a command as alert channel."""

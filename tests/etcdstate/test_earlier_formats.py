@@ -15,6 +15,7 @@ import pytest
 from keel.formats import codec
 from keel.mesh.etcd.backup import copies, daily, restore_record, snapshots
 from keel.mesh.etcd.ca import stale_signer
+from keel.mesh.etcd.cluster.divergence_policy import Witness
 from keel.mesh.etcd.cluster.etcd_package import PackageRecord
 from keel.mesh.etcd.cluster.restart import RestartRequest
 from keel.mesh.etcd.local.in_use import Loaded
@@ -59,6 +60,7 @@ RELEASES = (
     "35106c84",
     "09a70fcd",
     "ef4a32be",
+    "a976c8a3",
 )
 RECORDS = {
     ".spec.json": spec_file.CachedSpec,
@@ -80,6 +82,7 @@ RECORDS = {
     "forming.json": pending.Reservation,
     "grants.jsonl": GrantLine,
     "growth.json": learnerlog.LearnerLog,
+    "held.json": Witness,
     "host-names.json": resolved_names.Lookups,
     "hosts-problem.json": hosts_file.Problem,
     "invites/ID.json": InviteState,

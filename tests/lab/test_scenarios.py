@@ -102,8 +102,8 @@ def test_without_the_history_the_mixed_mesh_is_left_out_and_that_fails_in_ci(tmp
     results = without_history(discover(), lambda commit: require_commit(commit, tmp_path))
     assert "mixed" in [result.name for result in results]
     assert f"0 failed, {len(results)} left out\n" in table(results)
-    assert "\nmixed: left out: the scenario needs commit ef4a32b of" in table(results)
-    assert "\nsites_mixed: left out: the scenario needs commit ef4a32b of" in table(results)
+    assert "\nmixed: left out: the scenario needs commit a976c8a of" in table(results)
+    assert "\nsites_mixed: left out: the scenario needs commit a976c8a of" in table(results)
     assert exit_status(results, {}) == 0
     assert exit_status(results, {"KEEL_LEAVE_NOTHING_OUT": "1"}) == 1
     assert exit_status([*results, make_result("one", "failed")], {}) == 1

@@ -48,6 +48,7 @@ SAVED = {
     "35106c84": datetime(2027, 1, 3, 6, 21, tzinfo=UTC),
     "09a70fcd": datetime(2027, 1, 4, 10, 50, tzinfo=UTC),
     "ef4a32be": datetime(2027, 1, 5, 20, 25, tzinfo=UTC),
+    "a976c8a3": datetime(2027, 1, 9, 13, 6, tzinfo=UTC),
 }
 """When each state was saved. Its invites are valid for a day, and its certificates for 30 days."""
 UNUSED = {
@@ -61,6 +62,7 @@ UNUSED = {
     "35106c84": r"/(pinned|roots/g1/copied|copies/lived)$",
     "09a70fcd": r"/(pinned|roots/g1/copied|copies/lived)$",
     "ef4a32be": r"/(pinned|roots/g1/copied|copies/lived)$",
+    "a976c8a3": r"/(pinned|roots/g1/copied|copies/lived)$",
 }
 """Files that the status does not read: those of the first join, a rotation, a copy, an export."""
 SUPERSEDED = {("ef4a32be", "c"): "server/1"}
@@ -71,6 +73,8 @@ WITH_FOUR = ("55b13906", "4ba40e33", "17a2eb61", "09a70fcd", "ef4a32be")
 MEMBERS = dict.fromkeys(SAVED, VOTERS) | dict.fromkeys(WITH_FOUR, "abcd")
 WITH_RESTORED_VOTER = ("09a70fcd", "ef4a32be")
 """d is a fourth voter, and knows that its disk was restored. In ef4a32be, only etcd's data was."""
+WITH_DIVERGED_DATA = ("a976c8a3",)
+"""c has recovered, and warns until the operator has moved its saved data away."""
 SIGNER = dict.fromkeys(SAVED, "a") | {"3da32d68": "b", "55b13906": "b", "17a2eb61": "b"}
 WITHOUT_CERTIFICATES = {("4ba40e33", "d"), ("17a2eb61", "d")}
 """These members have no etcd, and have never been its clients."""
@@ -123,11 +127,14 @@ def restore(world, release, names):
 
 
 def unpack(archive, below, node):
-    """Unpack everything except etcd's data, which is large and which the fake etcd cannot read."""
+    """Unpack everything except etcd's data, which is large and which the fake etcd cannot read.
+
+    A held copy of that data would prove that the fake cluster has another history.
+    """
     # The archive is the project's own. Debian 12's Python has no filters; later ones want one.
     archive.extraction_filter = lambda member, _: member
     for found in archive:
-        if found.name.startswith(below) and "/data/member" not in found.name:
+        if found.name.startswith(below) and not re.search(r"/data/member|/held\.", found.name):
             inside = copy.copy(found)
             inside.name = found.name.removeprefix(below)
             if found.issym():
@@ -162,7 +169,7 @@ def give_data(world, voters):
         data.write_text(json.dumps({"serial": 1, "member": number, "had_leader": True}))
 
 
-def resume(world):
+def resume(world, release):
     """Run the commands that follow a restore (docs/backup.md), and then each timer once."""
     for name in world.net.nodes:
         world.up(name)
@@ -175,6 +182,10 @@ def resume(world):
     if "d" in world.net.nodes and "restored" in warned(status_json(world.host("d"))):
         assert typed(world, "d", "mesh etcd recover")[0] == 0
         world.tends("abcd")
+    if release in WITH_DIVERGED_DATA:
+        assert "etcd-diverged" in warned(status_json(world.host("c")))
+        (saved,) = world.host("c").paths.snapshots.glob("diverged-*.db")
+        saved.rename(world.net.nodes["c"].root / saved.name)
 
 
 def state(node):
@@ -186,7 +197,7 @@ def state(node):
 
 @pytest.mark.lives
 def test_the_saved_members_continue_as_one_cluster_without_warnings(world, release):
-    resume(world)
+    resume(world, release)
     refused = {(name, error.rule) for name, error in world.refused}
     # Members behind NAT first reach no other member, and have another address than in the lab.
     refused = {one for one in refused if one[1] not in ("start-alone", "start-clone-check")}
@@ -268,8 +279,8 @@ def write_certificates_again(host):
 
 @pytest.mark.lives
 @pytest.mark.parametrize("release", ["d75afd2"])  # the others have no open invite
-def test_a_token_of_an_earlier_release_lets_a_new_node_in(world):
-    resume(world)
+def test_a_token_of_an_earlier_release_lets_a_new_node_in(world, release):
+    resume(world, release)
     inviter = world.loaded("a")
     invite = next(one for one in load_invites(world.host("a")) if one.phase is InvitePhase.UNUSED)
     words = etcd.words(world.host("a"), inviter)
@@ -302,6 +313,17 @@ def test_a_pending_removal_is_undone_and_a_removed_member_can_leave(world, relea
     assert typed(world, "d", "mesh leave --yes")[0] == 0
 
 
+@pytest.mark.parametrize("release", ["a976c8a3"])
+def test_a_create_that_was_killed_before_the_recovery_key_can_be_finished(world, release):
+    restore(world, release, "d")
+    paths = world.host("d").paths
+    genesis = (paths.mesh / "genesis").read_bytes()
+    assert typed(world, "d", "mesh create")[0] == 0
+    assert (paths.mesh / "genesis").read_bytes() == genesis
+    assert paths.first_recovery_key.exists()
+    assert not paths.key_due.exists()
+
+
 @pytest.mark.parametrize("release", WITH_RESTORED_VOTER)
 def test_a_disk_that_was_known_to_be_restored_does_not_start_even_alone(world):
     for name in VOTERS:
@@ -313,8 +335,8 @@ def test_a_disk_that_was_known_to_be_restored_does_not_start_even_alone(world):
 
 
 @pytest.mark.lives
-def test_the_saved_certificates_are_renewed_in_time(world):
-    resume(world)
+def test_the_saved_certificates_are_renewed_in_time(world, release):
+    resume(world, release)
     for _ in range(3):
         world.net.clock.leap(timedelta(days=12).total_seconds())
         world.timers(rounds=2)
@@ -326,9 +348,9 @@ def test_the_saved_certificates_are_renewed_in_time(world):
 
 
 @pytest.mark.lives
-def test_the_saved_cluster_continues_after_its_certificates_have_expired(world):
+def test_the_saved_cluster_continues_after_its_certificates_have_expired(world, release):
     world.net.clock.leap(timedelta(days=300).total_seconds())
-    resume(world)
+    resume(world, release)
     # On another machine, etcd waits five minutes for the clone check.
     world.timers(rounds=6)
     for name in VOTERS:
