@@ -124,9 +124,28 @@ def test_the_reader_returns_the_state_that_the_member_wrote(seed, commit_tail):
     assert commit_tail(again, whole) == whole
 
 
-def test_a_snapshot_from_the_leader_ends_the_log():
-    file, _ = file_of([entry(1, 7), snapshot(2, 900, [1, 2, 3])])
-    assert raft_log.last_position([io.BytesIO(file)]) == Position(2, 900)
+def last_position(file):
+    return raft_log.last_position([io.BytesIO(file)])
+
+
+@pytest.mark.parametrize(
+    "copy",
+    [Position(4, 900), Position(4, 5), Position(2, 900)],
+    ids=["after the log", "inside an uncommitted tail", "of an earlier term than that tail"],
+)
+def test_a_snapshot_from_the_leader_ends_the_log_once_it_is_committed(copy):
+    records = [entry(3, 7), snapshot(copy.term, copy.index, [1, 2, 3])]
+    assert last_position(file_of(records)[0]) == Position(3, 7)
+    records.append((STATE, message([(1, 4), (3, copy.index)])))
+    assert last_position(file_of(records)[0]) == copy
+
+
+@pytest.mark.parametrize("value", [b"x", b"\0"], ids=["torn", "a value of zeros"])
+def test_the_log_ends_before_an_entry_that_lacks_a_sector(value):
+    large = (ENTRY, message([(2, 3), (3, 2), (4, value * 2000)]))
+    file = bytearray(file_of([entry(3, 1), large, entry(3, 3)])[0])
+    file[512:1024] = bytes(512)
+    assert last_position(file) == Position(3, 1 if value == b"x" else 3)
 
 
 @pytest.mark.parametrize("seed", SEEDS)

@@ -15,6 +15,7 @@ import struct
 from collections import deque
 from collections.abc import Iterable, Iterator
 from enum import IntEnum
+from itertools import pairwise
 from typing import BinaryIO
 
 from msgspec import Struct
@@ -26,6 +27,7 @@ CHECKED_BYTES = 4 << 20
 MAX_RECORD_BYTES = 32 << 20  # etcd accepts requests of 1.5 MB, and advises at most 10 MB
 LAST_RECORDS = 10_000  # far more than etcd writes between two entries
 _HEAD = struct.Struct("<Q")
+_SECTOR = 512
 _LENGTH = (1 << 56) - 1
 _CASTAGNOLI = 0x82F63B78
 
@@ -112,21 +114,25 @@ def read(earlier: Iterable[BinaryIO], last: BinaryIO, *, before_copy: int | None
 
 
 def last_position(files: Iterable[BinaryIO]) -> Position:
-    """Return the position of a log's last entry. The files begin with the newest.
+    """Return the position at which etcd's next start ends the log. The files begin with the newest.
 
     Only the last records are parsed, because each start of etcd waits for this function. Raises
     ValueError for a record that etcd cannot have written.
     """
     snapshot = Position()  # A snapshot from the leader may follow the last entry.
+    commit = 0
     for file in files:
-        for frame_at in reversed(deque(_frames(file), LAST_RECORDS)):
+        for frame_at in reversed(_last_frames(file)):
             if (record := _record(file, *frame_at)) is None:
                 continue
             log = RaftLog()
             _apply(log, record)
             if record.kind == _Kind.ENTRY:
-                return max(log.last, snapshot)
-            snapshot = max(snapshot, log.last)
+                is_copy = snapshot.index > log.last.index or snapshot.term > log.last.term
+                return snapshot if is_copy else log.last
+            commit = max(commit, log.commit)
+            if log.last.index <= commit:  # etcd ignores a snapshot until a later record commits it.
+                snapshot = max(snapshot, log.last)
     return snapshot
 
 
@@ -212,6 +218,28 @@ def _until_torn(file: BinaryIO, seed: int) -> Iterator[_Record]:
             return
         seed = record.checksum
         yield record
+
+
+def _last_frames(file: BinaryIO) -> list[tuple[int, int, int]]:
+    """Return the last frames before the first torn record, which etcd cuts off with all later ones.
+
+    As in etcd, a record is torn only if one of its sectors was never written. That spares the
+    checksums of nearly all records.
+    """
+    frames = list(deque(_frames(file), LAST_RECORDS))
+    for number, (earlier, frame_at) in enumerate(pairwise(frames), 1):
+        begin, _, end = frame_at
+        if end > frames[-1][2] - CHECKED_BYTES and _has_empty_sector(file, begin, end):
+            before, record = _record(file, *earlier), _record(file, *frame_at)
+            if not (before and record) or checksum(before.checksum, record.data) != record.checksum:
+                return frames[:number]
+    return frames
+
+
+def _has_empty_sector(file: BinaryIO, begin: int, end: int) -> bool:
+    file.seek(begin)
+    borders = (begin, *range(begin - begin % _SECTOR + _SECTOR, end, _SECTOR), end)
+    return not all(any(file.read(last - first)) for first, last in pairwise(borders))
 
 
 def _frames(file: BinaryIO) -> Iterator[tuple[int, int, int]]:
