@@ -35,6 +35,21 @@ def leaf(entries: list[tuple[bytes, bytes]]) -> bytes:
     return boltdb.PAGE.pack(0, boltdb.LEAF, len(entries), 0) + table + content
 
 
+def _json(value: object) -> bytes:
+    return json.dumps(value, separators=(",", ":")).encode()
+
+
+def _member(member: int, *, is_learner: bool) -> bytes:
+    mark = {"isLearner": True} if is_learner else {}
+    return _json({"id": member, "peerURLs": ["https://[fd00::1]:2380"], **mark})
+
+
+def with_applied(raw: bytes, index: int) -> bytes:
+    """Return the database with another index, and nothing else changed."""
+    at = raw.index(b"consistent_index") + len(b"consistent_index")
+    return raw[:at] + index.to_bytes(8) + raw[at + 8 :]
+
+
 def database(
     data: dict[bytes, bytes],
     leased: dict[bytes, int],
@@ -66,12 +81,9 @@ def database(
     first_pages = {b"key": 3, b"lease": 3 + len(keys) // PAGE}
     buckets = [(name, boltdb.BUCKET.pack(page, 0)) for name, page in first_pages.items()]
     numbers = [(b"consistent_index", applied.to_bytes(8)), (b"term", term.to_bytes(8))]
-    conf_state = json.dumps({"voters": sorted(raft_voters), "auto_leave": False}).encode()
+    conf_state = _json({"voters": sorted(raft_voters), "auto_leave": False})
     meta = boltdb.BUCKET.pack(0, 0) + leaf([(b"confState", conf_state), *numbers])
-    listed = [
-        (b"%x" % id, json.dumps({"id": id, **({"isLearner": True} if learner else {})}).encode())
-        for id, learner in (is_learner or {}).items()
-    ]
+    listed = [(b"%x" % id, _member(id, is_learner=one)) for id, one in (is_learner or {}).items()]
     members = boltdb.BUCKET.pack(0, 0) + leaf(sorted(listed))
     root = leaf([*buckets, (b"members", members), (b"meta", meta)])
     body = padded(root) + keys + padded(leaf(sorted(granted))) + padded(rest)

@@ -22,5 +22,5 @@ five = given(two_promoted_voters)
 def test_the_data_of_every_member_lists_the_promoted_voters(five):
     for name in "abcde":
         host = five.host(name)
-        assert host.paths.etcd_database.read_bytes().count(b'"isLearner": true') == 2
+        assert host.paths.etcd_database.read_bytes().count(b'"isLearner":true') == 2
         assert set(host.overlay.data_progress().voters) == set(the_cluster(five).members)
