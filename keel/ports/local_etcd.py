@@ -48,7 +48,11 @@ class DataIdentity(Struct, frozen=True, kw_only=True):
 
 
 class DataProgress(Struct, frozen=True, kw_only=True):
-    """How far a data directory goes. etcd writes its database up to a second after its log."""
+    """How far a data directory goes. etcd writes its database up to a second after its log.
+
+    An entry that changes nothing in the database, such as a new leader's first entry or a
+    promotion, counts as applied only with the next write.
+    """
 
     member_id: int
     cluster_id: int

@@ -107,6 +107,8 @@ class Member:
     anchor: subprocess.Popen[bytes]
     process: subprocess.Popen[bytes] | None = None
     program: Path = field(default_factory=lambda: binary())
+    settings: dict[str, str] = field(default_factory=dict)
+    """Variables that replace those of keel."""
 
     @property
     def address(self) -> IPv6Address:
@@ -128,7 +130,7 @@ class Member:
         return ["nsenter", "-t", str(self.anchor.pid), "-n", "--", *argv]
 
     def start(self, members: str, state: RecordState = RecordState.NEW) -> None:
-        """Start etcd with the environment that keel renders. Only the paths differ."""
+        """Start etcd with the environment that keel renders, apart from paths and `settings`."""
         env = render_env(
             EtcdSettings(
                 address=self.address,
@@ -142,7 +144,7 @@ class Member:
         pairs["GOMAXPROCS"] = "1"  # Many etcds share the cores, and idle Go threads spin.
         with self.log.open("ab") as log:
             self.process = subprocess.Popen(
-                self.inside(str(self.program)), env=pairs, stdout=log, stderr=log
+                self.inside(str(self.program)), env=pairs | self.settings, stdout=log, stderr=log
             )
 
     def kill(self) -> None:

@@ -10,6 +10,8 @@ empty cluster with the same ID. There is at most one learner, and none is added 
 disconnected. A dead learner that had caught up can be promoted. A removed member exits with status
 0. A change can take effect although its response is lost. The database's bucket `members` keeps a
 promoted voter as a learner, and Raft's list in the database follows only with the next write.
+tests/house/test_fakes.py shows further bugs of Debian's etcd, and tests/etcd/files_kit.py compares
+the files with those of that etcd.
 """
 
 from __future__ import annotations
@@ -56,7 +58,7 @@ from keel.ports.etcd import (
 from keel.results.errors import EtcdError
 from keel.system.snapshot_file import SnapshotKeys, SnapshotReader
 from keel.values.record_types import replace
-from keel.values.types import LOCALHOST, Secret
+from keel.values.types import LOCALHOST, Secret, parse_version
 from tests.fakes import boltdb, raftlog
 from tests.fakes.host import FakeNode
 from tests.fakes.machine import Call
@@ -68,6 +70,10 @@ HEALTHY_SECONDS = 5.0
 CATCH_UP_SECONDS = 6.0
 ANSWER_BYTES = 3 << 20
 REQUEST_BYTES = 3 << 19
+UNUSED = "member/wal/0.unused"
+"""The name of 0.wal until restored data is opened, because such data has only one log file."""
+STORES_PROMOTIONS = (3, 5, 24)
+"""Once all members run this version, no database keeps a promoted voter as a learner."""
 _RESTORE_DEFAULTS = {
     "name": "default",
     "initial-advertise-peer-urls": "http://localhost:2380",
@@ -130,6 +136,8 @@ class Cluster:
     """The IDs of members whose quota a write has exceeded. The alarm outlasts the member."""
     compacted: int = 0
     """Revisions before this one cannot be read."""
+    former_voters: tuple[int, ...] = ()
+    """Raft's list in a restored database, until the first change of the member list."""
 
     @property
     def revision(self) -> int:
@@ -176,6 +184,8 @@ class Process:
     transfers: Transfers = field(default_factory=Transfers)
     is_held: bool = False
     """It does not become ready, because it lacks its data."""
+    copied_at: int = 0
+    """The index of the last database that the leader has sent to it."""
 
     def __post_init__(self) -> None:
         self.shows = self.node.paths.etcd_config / "member.pem"
@@ -227,6 +237,10 @@ class FakeEtcd:
         without their answer arriving."""
         self.lost_requests: dict[str, int] = {}
         """How many of the next changes of a kind never reach etcd. The caller sees a timeout."""
+        self.dropped_proposals: dict[str, int] = {}
+        """How many of the next changes of a kind meet a transfer of the leadership, and fail."""
+        self.broken_answers: dict[str, int] = {}
+        """How many of the next changes of a kind commit, and get the error of a stopping etcd."""
         self.catch_up_seconds = CATCH_UP_SECONDS
         """How long a new member takes until it has the data."""
         self.refusals: dict[str, int] = {}
@@ -235,7 +249,7 @@ class FakeEtcd:
         """Nodes whose etcd found its data corrupt. Every member reports the alarm."""
         self.wrong: dict[str, dict[bytes, bytes]] = {}
         """The data that a corrupt node has instead of its cluster's."""
-        self.nameless = False
+        self.nameless = True
         """The corruption alarm has no member ID, as in etcd 3.5."""
         self.full: set[str] = set()
         """Nodes whose etcd reached its quota. Every member reports the alarm."""
@@ -324,6 +338,8 @@ class FakeEtcd:
         before its cluster's newest, and its last entry is not marked committed."""
         for process in self.processes.values():
             cluster, lacks = process.cluster, behind.get(process.node.name, 0)
+            if process.copied_at == cluster.index:
+                continue
             log = raftlog.written(
                 member=process.member,
                 cluster=cluster.id,
@@ -336,6 +352,45 @@ class FakeEtcd:
             (data / "member/snap").mkdir(exist_ok=True)
             (data / "member/snap/db").write_bytes(_database(cluster))
 
+    def send_database(self, name: str) -> None:
+        """The leader replaces the database of a member whose files have been written."""
+        process = self.processes[name]
+        cluster, paths = process.cluster, process.node.paths
+        log, voters = paths.etcd_log / "1.wal", [one.id for one in cluster.voters()]
+        copy = raftlog.with_copy(
+            log.read_bytes(), voters=voters, term=cluster.term, index=cluster.index
+        )
+        log.write_bytes(copy)
+        # etcd stores the new index in the old database too, when it closes that.
+        closed = boltdb.with_applied(paths.etcd_database.read_bytes(), cluster.index)
+        paths.etcd_database.write_bytes(closed)
+        _replace_file(paths.etcd_database, _database(cluster))
+        process.copied_at = cluster.index
+
+    def defragment(self, process: Process) -> None:
+        """etcd writes a new file. Before 3.5.17 a lack of room ends etcd, and before 3.5.23 a
+        database that arrives meanwhile can be corrupted."""
+        node, version = process.node, parse_version(process.version)
+        if node.machine.free < self.used and version < (3, 5, 17):
+            self.log.append(f"{node.name}: panics, the defragmentation has no room")
+            self._stop(node)
+            node.units.unit(UNIT).active, node.units.unit(UNIT).failed = False, True
+            self.start_again(node)
+            raise EtcdError(GrpcCode.UNAVAILABLE, "the connection failed")
+        if process.transfers.receives_from and version < (3, 5, 23):
+            self.corrupt.add(node.name)
+        self.free.pop(node.name, None)
+        if node.paths.etcd_database.exists():
+            _replace_file(node.paths.etcd_database, node.paths.etcd_database.read_bytes())
+
+    def store_promotions(self, cluster: Cluster) -> None:
+        """A newer 3.5 clears the marks that 3.5.16 has left."""
+        running = [one for one in self.processes.values() if one.cluster is cluster]
+        newer = [one for one in running if parse_version(one.version) >= STORES_PROMOTIONS]
+        if len(newer) == len(cluster.members):
+            for member in cluster.members.values():
+                member.promoted_at = 0
+
     @contextmanager
     def _open_alone(self, node: FakeNode, data: Path) -> Iterator[FakeKeys]:
         """Simulate `--force-new-cluster`, which applies only the committed entries of the log."""
@@ -344,6 +399,7 @@ class FakeEtcd:
             log = read((), file)
         assert log.commit == log.last.index, "writes that were acknowledged are lost"
         assert log.member in log.voters, "etcd panics: removed all voters"
+        _use(data)
         saved = json.loads((data / "member/wal/0.wal").read_text())
         cluster = next(each for each in self.clusters if each.serial == saved["serial"])
         yield FakeKeys(cluster, requires_auth=self.users)
@@ -365,11 +421,14 @@ class FakeEtcd:
         )
         _restored(Path(call.argv[3]), cluster)
         cluster.index += int(options["bump-revision"])
+        cluster.former_voters = tuple(_held(Path(call.argv[3]))["voters"])
         self.clusters.append(cluster)
         (data / "member/wal").mkdir(parents=True)
         saved = {"serial": cluster.serial, "member": member, "had_leader": False}
-        (data / "member/wal/0.wal").write_text(json.dumps(saved))
-        log = raftlog.written(member=member, cluster=cluster.id, voters=[member], term=1, index=2)
+        (data / UNUSED).write_text(json.dumps(saved))
+        log = raftlog.written(
+            member=member, cluster=cluster.id, voters=[member], term=1, index=cluster.index
+        )
         (data / "member/wal/1.wal").write_bytes(log)
         (data / "member/snap").mkdir()
         (data / "member/snap/db").write_bytes(_database(cluster))
@@ -383,6 +442,7 @@ class FakeEtcd:
         if not self.guards.get(node.name, lambda: True)():
             self.log.append(f"{node.name}: the guard refused")
             return self.start_again(node)
+        _use(node.paths.etcd_data)
         env = _environment(node)
         process = self._resume(node, env) if self._saved(node) else self._begin(node, env)
         if process is None:
@@ -390,7 +450,12 @@ class FakeEtcd:
         if process.member not in process.cluster.members:
             self.log.append(f"{node.name}: removed from the cluster, ends with status 0")
             return None
+        marked = sum(map(_is_stored_as_learner, process.cluster.members.values()))
+        if marked > 1 and parse_version(process.version) >= (3, 6):
+            self.log.append(f"{node.name}: too many learner members in cluster")
+            return self.start_again(node)
         self.processes[node.name] = process
+        self.store_promotions(process.cluster)
         self.settle()
         return True
 
@@ -749,7 +814,7 @@ class FakeGateway:
             member = Member(
                 _first_eight(f"{peer_url}{cluster.index}".encode()), peer_url, learner=True
             )
-            cluster.members[member.id] = member
+            cluster.members[member.id], cluster.former_voters = member, ()
             added = member.listed()
         return added
 
@@ -766,6 +831,7 @@ class FakeGateway:
                     "etcdserver: can only promote a learner member which is in sync with leader",
                 )
             member.learner, member.promoted_at = False, process.cluster.index + 1
+            self._world.store_promotions(process.cluster)
 
     def remove(self, member_id: int) -> None:
         with self._change("remove", f"{member_id:x}") as process:
@@ -808,10 +874,12 @@ class FakeGateway:
 
     def defragment(self, *, timeout_seconds: float = 20.0) -> None:
         with self._change("defragment", self._address.compressed, timeout_seconds):
-            self._world.free.pop(self._reached(timeout_seconds).node.name, None)
+            self._world.defragment(self._reached(timeout_seconds))
 
     def data_hash(self, *, revision: int = 0, timeout_seconds: float = 20.0) -> DataHash:
         process = self._serving(timeout_seconds)
+        if (own := process.cluster.members.get(process.member)) and own.learner:
+            raise EtcdError(GrpcCode.UNAVAILABLE, "etcdserver: rpc not supported for learner")
         wrong = process.node.name in {*self._world.corrupt, *self._world.wrong}
         revision = revision or self._world.commit_of(process)
         return revision, 0, 2 * self._world.history_of(process, revision) + wrong
@@ -827,7 +895,8 @@ class FakeGateway:
             self._world.apply_write(process.cluster)
 
     def get(self, key: bytes) -> bytes | None:
-        return self._led().cluster.data.get(key)
+        process = self._led()
+        return self._world.wrong.get(process.node.name, {}).get(key, process.cluster.data.get(key))
 
     def count_keys(self, *, revision: int = 0, local: bool = False) -> KeyCount:
         process = self._serving() if local else self._led()
@@ -835,12 +904,13 @@ class FakeGateway:
 
     def read_key(self, key: bytes, *, revision: int = 0, timeout_seconds: float) -> KeyRead:
         """The fake keeps no history. Every key counts as written at the newest revision."""
-        cluster = self._led(timeout_seconds).cluster
+        process = self._led(timeout_seconds)
+        cluster, wrong = process.cluster, self._world.wrong.get(process.node.name, {})
         if 0 < revision < cluster.revision:
             raise EtcdError(GrpcCode.OUT_OF_RANGE, "mvcc: required revision has been compacted")
         found = None
         if key in cluster.data:
-            value, lease = cluster.data[key], cluster.leased.get(key, 0)
+            value, lease = wrong.get(key, cluster.data[key]), cluster.leased.get(key, 0)
             found = StoredKey(key=key, value=value, lease=lease, mod_revision=cluster.revision)
         return KeyRead(
             found=found, cluster_id=cluster.id, term=cluster.term, revision=cluster.revision
@@ -938,11 +1008,13 @@ class FakeGateway:
         if self._world.refusals.get(kind, 0) > 0:
             self._world.refusals[kind] -= 1
             raise EtcdError(GrpcCode.UNAVAILABLE, "etcdserver: unhealthy cluster")
+        _interrupt(self._world.dropped_proposals, kind, "raft proposal dropped")
         yield process
         process.cluster.index += 1
         self._world.settle()
         self._caller.effects.happen(f"etcd answer {kind} {what}")
         self._lose(self._world.lost_answers, kind, timeout_seconds)
+        _interrupt(self._world.broken_answers, kind, "malformed header: missing HTTP content-type")
 
     def _lose(self, lost: dict[str, int], kind: str, timeout_seconds: float) -> None:
         if lost.get(kind, 0) > 0:
@@ -1001,11 +1073,35 @@ def _member(process: Process, member_id: int) -> Member:
     return found
 
 
+def _use(data: Path) -> None:
+    if (data / UNUSED).exists():
+        (data / UNUSED).rename(data / "member/wal/0.wal")
+
+
+def _interrupt(counts: dict[str, int], kind: str, message: str) -> None:
+    if counts.get(kind, 0) > 0:
+        counts[kind] -= 1
+        raise EtcdError(GrpcCode.UNKNOWN, message)
+
+
+def _is_stored_as_learner(member: Member) -> bool:
+    return member.learner or bool(member.promoted_at)
+
+
+def _replace_file(file: Path, content: bytes) -> None:
+    """A link to the file keeps the old content, as after a rename."""
+    file.unlink()
+    file.write_bytes(content)
+
+
 def _database(cluster: Cluster) -> bytes:
     """A bbolt file. Its last pages repeat the content as JSON, for the fake etcdutl."""
     held = {key.hex(): value.hex() for key, value in cluster.data.items()}
     leased = {key.hex(): lease for key, lease in cluster.leased.items()}
-    every = {"revision": cluster.revision, "data": held, "leased": leased}
+    voters = cluster.former_voters or [
+        member.id for member in cluster.voters() if member.promoted_at < cluster.index
+    ]
+    every = {"revision": cluster.revision, "data": held, "leased": leased, "voters": voters}
     raw = json.dumps({**every, "leases": list(cluster.leases.items())}).encode()
     bumped = cluster.revision > REVISION_BUMP
     return boltdb.database(
@@ -1016,8 +1112,8 @@ def _database(cluster: Cluster) -> bytes:
         bumped=bumped,
         applied=cluster.index,
         term=cluster.term,
-        is_learner={m.id: m.learner or bool(m.promoted_at) for m in cluster.members.values()},
-        raft_voters=[m.id for m in cluster.voters() if m.promoted_at < cluster.index],
+        is_learner={m.id: _is_stored_as_learner(m) for m in cluster.members.values()},
+        raft_voters=voters,
     )
 
 

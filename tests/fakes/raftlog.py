@@ -1,8 +1,9 @@
 """Files of etcd's write-ahead log, record by record, as etcd 3.5 writes them."""
 
+import io
 from collections.abc import Iterable, Sequence
 
-from keel.mesh.etcd.backup.raft_log import checksum, frame
+from keel.mesh.etcd.backup.raft_log import checksum, frame, read
 
 Fields = Sequence[tuple[int, int | bytes]]
 
@@ -45,6 +46,17 @@ def written(*, member: int, cluster: int, voters: Sequence[int], term: int, inde
         (STATE, message([(1, term), (2, member), (3, index - 1)])),
     ]
     return file_of(records)[0]
+
+
+def with_copy(raw: bytes, *, voters: Sequence[int], term: int, index: int) -> bytes:
+    """The file after the leader has sent its database of that index."""
+    log = read((), io.BytesIO(raw))
+    listed = message([(1, one) for one in voters])
+    records = [
+        (SNAPSHOT, message([(1, index), (2, term), (3, listed)])),
+        (STATE, message([(1, term), (3, index)])),
+    ]
+    return raw[: log.end] + file_of(records, log.seed)[0]
 
 
 def _varint(value: int) -> bytes:
