@@ -12,6 +12,7 @@ from keel.mesh.etcd.credentials import (
     gate as credential_gate,
     programs as credentials,
     run_commands,
+    turns,
     validity,
 )
 from keel.mesh.etcd.credentials.validity import Validity
@@ -37,7 +38,6 @@ NEW_DIRECTORY = (
     " directory, its files are complete and can be used"
 )
 ENROL = "get this node's own certificate, which the signer requires first"
-NO_FILES = "none"  # In place of a digest, this makes the program's command due.
 TRY_PAUSE_SECONDS = 2.0
 
 Enrol = Callable[[Host], None] | None
@@ -139,20 +139,26 @@ def provide(
 
 
 def try_command(host: Host, node: Node, name: str, run: str) -> ListedProgram:
-    """Store the command of an installed program, and run it in this member's next turn."""
+    """Store the command of an installed program, and run it in this member's next turn.
+
+    A failure on another member does not hold this run back.
+    """
     with store.between_passes(host):
         _require_installed(host, name)
         host.begin((True, "run", name, f"run `{run}` now, and after each renewal"))
+        # After a failure, the other members wait until the new command has succeeded.
+        has_failed = name in turns.failures(host)
         _store_command(host, name, run)
-        credentials.mark_in_use(host, name, NO_FILES)
+        mark = credentials.STARTED if has_failed else credentials.REQUESTED
+        credentials.mark_in_use(host, name, mark)
     host.units.start(FAST_TIMER, block=False)  # The passes continue after a Ctrl-C.
     said = None
     while True:
         with store.between_passes(host):
             _require_installed(host, name)
             waiting = run_commands.advance(host, node)
-            if failure := run_commands.failures(host).get(name):
-                raise failure
+            if failure := turns.load(host).failures.get(name):
+                raise run_commands.failed_here(name, failure.why)
             if name not in credentials.pending_commands(host):
                 return _local_row(host, node, name)
         if waiting is not None:

@@ -52,6 +52,10 @@ CERTIFICATE = "cert.pem"
 KEY = "key.pem"
 TRUST = "ca.pem"
 COMMAND = "command"
+REQUESTED = "none"
+"""In place of the digest of the files in use: the operator has asked to run the command now."""
+STARTED = "started"
+"""In place of that digest: the command was started, so the program may have any files, or none."""
 MODE = 0o400
 MAX_UID = 2**32 - 2  # chown takes the next number to mean "no change"
 RENEW_AFTER = timedelta(days=30)  # The signer may then be offline for eleven months.

@@ -52,7 +52,7 @@ def warnings(host: Host, node: Node) -> Iterator[str]:
 
 
 def running(host: Host, node: Node) -> str | None:
-    """Describe the command that has its turn now, or that has just failed."""
+    """Describe the command that has its turn now, or that has failed."""
     answers = turns.ask(host, node, _programs(host, node)).items()
     failed = (f"{one.failed[0]} has failed on {at.display}" for at, one in answers if one.failed)
     runs = (f"{one.running} has its turn on {at.display}" for at, one in answers if one.running)

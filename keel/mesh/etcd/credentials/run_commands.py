@@ -6,14 +6,18 @@ later pass collects the result. Every function here needs the tend's lock.
 Invariants:
 * A command starts only in this member's turn (keel.mesh.etcd.credentials.turns).
 * The turn is saved before the unit starts. After a kill in between, the command is still due.
+* The program's note records the start before the unit starts. Only a success ends that record.
 * A success counts only for the files with which the command was started.
 * A failed command is repeated after RETRY_SECONDS, however often passes run.
 """
 
+from collections.abc import Iterator
+
 from keel.mesh.etcd.credentials import programs, turns
 from keel.mesh.etcd.credentials.turns import COMMAND_SECONDS, SETTLE_SECONDS, Failure, Stage
 from keel.mesh.etcdstate.state import State
-from keel.mesh.node import launcher
+from keel.mesh.membership.members import list_names
+from keel.mesh.node import launcher, store
 from keel.mesh.node.store import Node
 from keel.ports import Host, attempts
 from keel.results.errors import DeadlinePassed, KeelError, Refused
@@ -45,7 +49,8 @@ def maintain(state: State) -> StepResult:
     pending = list(programs.pending_commands(host))
     if obstacle := advance(host, state.node):
         waiting.append(obstacle)
-    errors += failures(host).values()
+    errors += (failed_here(name, why) for name, why in turns.failures(host).items())
+    errors += _failed_elsewhere(host, state.node)
     if errors:
         raise errors[0]
     if waiting:
@@ -65,13 +70,14 @@ def advance(host: Host, node: Node) -> Waiting | None:
     for _ in attempts(host.clock, PASS_SECONDS, pause=POLL_SECONDS):
         if not _collect(host):
             continue
-        if (name := _next_due(host)) is None:
+        if not (due := _due(host)):
             if is_under_way(host):  # The program was revoked while it waited.
                 turns.save(host, replace(turns.load(host), stage=Stage.IDLE))
             return None
-        if waiting := turns.request(host, node, name):
-            return waiting
-        _start(host, name)
+        granted = turns.request(host, node, due)
+        if isinstance(granted, Waiting):
+            return granted
+        _start(host, granted)
     if not is_under_way(host):  # The last command could not be started.
         return None
     name = turns.load(host).program
@@ -79,19 +85,37 @@ def advance(host: Host, node: Node) -> Waiting | None:
     return Waiting(what=f"the renewal of {name}", waiting_for="the command's end", why=why)
 
 
-def failures(host: Host) -> dict[str, Refused]:
+def failed_here(name: str, why: str) -> Refused:
     """A failure stays while its command is repeated, so that the alert does not end."""
-    return {
-        name: Refused(
-            "credential-command",
-            f"the --run command of {name} {failure.why}",
-            f"read the command's output with `journalctl -u {unit_of(name)}`, and fix the cause."
-            " keel retries every five minutes. To try a command now, run"
-            f" `keel mesh etcd credentials {name} --run COMMAND`",
-        )
-        for name, failure in turns.load(host).failures.items()
-        if name in programs.pending_commands(host)
-    }
+    return Refused(
+        "credential-command",
+        f"the --run command of {name} {why}. Other members wait with their command for {name}",
+        _how_to_continue(name),
+    )
+
+
+def _failed_elsewhere(host: Host, node: Node) -> Iterator[Refused]:
+    """Every member that has a command for the program reports a failure, even before it is due."""
+    names = turns.answer(host).with_command
+    answers = turns.ask(host, node, store.others(node)) if names else {}
+    for name in names:
+        if members := list_names(turns.failed_on(answers, name)):
+            yield Refused(
+                "credential-command",
+                f"the --run command of {name} has failed on {members}. This node waits with its"
+                f" command for {name}",
+                f"on {members}, {_how_to_continue(name)}",
+            )
+
+
+def _how_to_continue(name: str) -> str:
+    command = f"keel mesh etcd credentials {name}"
+    return (
+        f"read the command's output with `journalctl -u {unit_of(name)}`, and fix the cause."
+        " keel retries every five minutes, and the other members continue after a success. To try"
+        f" a command now, run `{command} --run COMMAND`. If the member no longer needs {name}, run"
+        f" `{command} --revoke`"
+    )
 
 
 def forget(host: Host, name: str) -> None:
@@ -111,7 +135,7 @@ def unit_of(name: str) -> str:
     return f"keel-credential-{name}"
 
 
-def _next_due(host: Host) -> str | None:
+def _due(host: Host) -> list[str]:
     """A program without a command needs no turn. A command that has never failed goes first."""
     pending = programs.pending_commands(host)
     for name in turns.load(host).failures.keys() - pending.keys():
@@ -124,7 +148,7 @@ def _next_due(host: Host) -> str | None:
             programs.mark_in_use(host, name, programs.digest(host, note))
         elif name not in failed_at or now - failed_at[name] >= RETRY_SECONDS:
             due.append(name)
-    return min(due, key=lambda name: failed_at.get(name, 0.0), default=None)
+    return sorted(due, key=lambda name: failed_at.get(name, 0.0))
 
 
 def _start(host: Host, name: str) -> None:
@@ -132,7 +156,9 @@ def _start(host: Host, name: str) -> None:
     now = host.clock.monotonic()
     _unload(host, name)  # A killed pass may have left the last run.
     turn = replace(turns.load(host), stage=Stage.RUNNING, since=now, program=name, digest=digest)
+    turn = replace(turn, is_repeated=name in turns.failures(host))
     turns.save(host, replace(turn, busy_until=now + COMMAND_SECONDS + SETTLE_SECONDS))
+    programs.mark_in_use(host, name, programs.STARTED)
     argv = launcher.background_line(
         ("/bin/sh", "-c", programs.load_command(host, name)),
         unit=unit_of(name),
@@ -172,8 +198,7 @@ def _end(host: Host, failure: str | None) -> None:
     turn, now = turns.load(host), host.clock.monotonic()
     name, failed = turn.program, dict(turn.failures)
     if failure:
-        first = failed[name].first if name in failed else now
-        failed[name] = Failure(first=first, last=now, why=failure)
+        failed[name] = Failure(last=now, why=failure)
     ended = replace(turn, stage=Stage.IDLE, since=now, busy_until=now + SETTLE_SECONDS)
     turns.save(host, replace(ended, failures=failed))
     _unload(host, name)

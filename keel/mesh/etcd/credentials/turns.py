@@ -10,12 +10,16 @@ Invariants:
 * A turn lasts SETTLE_SECONDS beyond its command, because a restart may end before the program
   serves.
 * (T1) A command that has failed on one member holds that program back on the others, because it may
-  fail there too. A member on which it has failed already waits for no other failure.
-* Every objection ends by itself, so a dead or hanging member delays the others for a bounded time.
+  fail there too. The hold lasts for as long as that member responds and reports the failure.
+* (T2) A command that was started and has not succeeded counts as failed, unless its first run is
+  under way. The program's note records the start, so a boot does not end the hold.
+* (T3) A failure does not hold back a member on which the command has failed too, or on which the
+  operator tries it. It holds back no other program.
+* Every other objection ends by itself, so a dead member delays the others for a bounded time.
 * The turn is stored in /run, and so ends with a boot, like the command's unit.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from enum import StrEnum
 
 from msgspec import Struct
@@ -25,13 +29,13 @@ from keel.mesh.channel import rpc
 from keel.mesh.etcd.credentials import programs
 from keel.mesh.etcdmsg import PROBE_SECONDS, Ask
 from keel.mesh.etcdstate import files
-from keel.mesh.membership.members import Member
+from keel.mesh.membership.members import Member, list_names
 from keel.mesh.membership.records import COMMANDS
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
 from keel.ports import Host
 from keel.results.outcome import Waiting
-from keel.values.record_types import replace
+from keel.values.record_types import StateRecord, replace
 from keel.values.types import NodeName, SigningKey
 
 COMMAND_SECONDS = 300.0
@@ -39,7 +43,6 @@ COMMAND_SECONDS = 300.0
 SETTLE_SECONDS = 15.0
 SILENCE_SECONDS = 60.0  # A member that has not answered for this long is passed over.
 REQUEST_SECONDS = 60.0  # A request that no pass renews expires.
-HOLD_SECONDS = 600.0  # after a command's first failure (T1)
 
 
 class Stage(StrEnum):
@@ -49,8 +52,7 @@ class Stage(StrEnum):
     RUNNING = "running"
 
 
-class Failure(Struct, frozen=True, kw_only=True):
-    first: float
+class Failure(StateRecord, frozen=True, kw_only=True):
     last: float
     why: str
 
@@ -62,6 +64,7 @@ class Turn(Struct, frozen=True, kw_only=True):
     since: float = 0.0
     program: str = ""  # whose command was started last
     digest: str = ""  # of the files for which that command runs
+    is_repeated: bool = False  # An earlier run of that command has not succeeded.
     busy_until: float = 0.0  # The other members wait until then, even if no pass ends the turn.
     silent_since: Mapping[SigningKey, float] = {}
     failures: Mapping[str, Failure] = {}  # by program
@@ -90,19 +93,31 @@ def save(host: Host, turn: Turn) -> None:
     host.files.write(host.paths.program_turn, codec.dumps(turn))
 
 
+def failures(host: Host) -> dict[str, str]:
+    """Describe each command that has failed on this member, and has not succeeded since (T2)."""
+    pending, turn = programs.pending_commands(host), load(host)
+    in_first_run = not turn.is_repeated and host.clock.monotonic() < turn.busy_until
+    found = {}
+    for name, note in pending.items():
+        if name in turn.failures:
+            found[name] = turn.failures[name].why
+        elif note.told == programs.STARTED and not (in_first_run and name == turn.program):
+            found[name] = "has not succeeded"
+    return found
+
+
 def answer(host: Host) -> CommandsAnswer:
     """Handle the message `commands`."""
     turn, now = load(host), host.clock.monotonic()
     notes = files.load_credentials(host).items()
     installed = [NodeName(name) for name, note in notes if note.owner and not note.revoked]
     with_command = tuple(name for name in installed if programs.load_command(host, name))
-    held = (name for name, failure in turn.failures.items() if now - failure.first < HOLD_SECONDS)
     return CommandsAnswer(
         with_command=with_command,
         without_command=tuple(name for name in installed if name not in with_command),
         is_asking=turn.stage is Stage.ASKING and turn.is_recent(now),
         running=NodeName(turn.program) if now < turn.busy_until else None,
-        failed=tuple(map(NodeName, held)),
+        failed=tuple(map(NodeName, failures(host))),
     )
 
 
@@ -118,8 +133,12 @@ def ask(
     return answers | {one: answer(host) for one in members if one.key == node.key}
 
 
-def request(host: Host, node: Node, name: str) -> Waiting | None:
-    """Return None if the caller may start the program's command now. Needs the tend's lock."""
+def failed_on(answers: Mapping[Member, CommandsAnswer], name: str) -> list[Member]:
+    return [member for member, found in answers.items() if name in found.failed]
+
+
+def request(host: Host, node: Node, due: Sequence[str]) -> str | Waiting:
+    """Return the first of these programs whose command may start now. Needs the tend's lock."""
     before, now = load(host), host.clock.monotonic()
     # After a pause in the requests, a silent member may have returned unseen.
     has_paused = before.stage is Stage.IDLE and not before.is_recent(now)
@@ -129,11 +148,13 @@ def request(host: Host, node: Node, name: str) -> Waiting | None:
     members = [member for member in store.others(node) if member.speaks(COMMANDS)]
     answers = ask(host, node, members)
     silent = {one.key: was_silent.get(one.key, now) for one in members if one not in answers}
-    objections = {
-        member: why
-        for member, found in answers.items()
-        if (why := _objection(found, name, has_failed=name in turn.failures))
-    }
+    turn = replace(turn, silent_since=silent)
+    name = next((one for one in due if not _is_held(host, answers, one)), None)
+    if name is None:  # A hold may last for days, so the fast timer does not wait for its end.
+        save(host, replace(turn, stage=Stage.IDLE))
+        failed = list_names(failed_on(answers, due[0]))
+        return _waiting(due[0], failed, "the command has failed there")
+    objections = {member: why for member, found in answers.items() if (why := _objection(found))}
     objections |= {
         member: "that member does not respond, and is passed over after a minute"
         for member in members
@@ -142,17 +163,23 @@ def request(host: Host, node: Node, name: str) -> Waiting | None:
     goes_first = all(
         one in answers and answers[one].is_asking and node.key < one.key for one in objections
     )
-    save(
-        host, replace(turn, stage=turn.stage if goes_first else Stage.WAITING, silent_since=silent)
-    )
+    save(host, turn if goes_first else replace(turn, stage=Stage.WAITING))
     for member, why in objections.items():
-        return Waiting(what=f"the --run command of {name}", waiting_for=member.display, why=why)
-    return None
+        return _waiting(name, member.display, why)
+    return name
 
 
-def _objection(found: CommandsAnswer, name: str, *, has_failed: bool) -> str | None:
+def _is_held(host: Host, answers: Mapping[Member, CommandsAnswer], name: str) -> bool:
+    """Whether another member's failure holds the program back (T1, T3)."""
+    is_tried = programs.pending_commands(host)[name].told == programs.REQUESTED
+    return bool(failed_on(answers, name)) and not is_tried and name not in failures(host)
+
+
+def _objection(found: CommandsAnswer) -> str | None:
     if found.running:
         return f"members take turns, and {found.running} has its turn there"
-    if name in found.failed and not has_failed:
-        return "the command has failed there. This node continues ten minutes after that failure"
     return "members take turns, and that member has asked too" if found.is_asking else None
+
+
+def _waiting(name: str, members: str, why: str) -> Waiting:
+    return Waiting(what=f"the --run command of {name}", waiting_for=members, why=why)

@@ -1,11 +1,13 @@
 """Members run their programs' commands one at a time, and name the clients that etcd refuses."""
 
 import json
+import re
 from datetime import timedelta
 from itertools import pairwise
 
 import pytest
 
+from keel.formats import codec
 from keel.mesh.etcd.credentials import (
     commands as credential_commands,
     programs,
@@ -115,16 +117,136 @@ def test_a_dead_member_delays_the_others_for_a_minute(world):
     assert turns.SILENCE_SECONDS <= starts[0][0] - begun < 2 * turns.SILENCE_SECONDS
 
 
-@pytest.mark.lives
-def test_a_hanging_command_holds_the_program_back_elsewhere_for_a_bounded_time(world):
+def fail_on(world, names):
+    """Give api a bad file on all members, and let its command fail on these members."""
+    starts = provide(world)
+    for node in world.net.nodes.values():
+        node.units.background_fails = True
+    for name in names:
+        assert typed(world, name, "mesh etcd credentials api --run restart")[0] == Exit.INCOMPLETE
+    make_due(world, set("abc") - set(names))
+    starts.clear()
+    return starts
+
+
+def slow_steps(world, names, rounds):
+    """Run the step every five minutes. The members' timers are not in step."""
+    for _ in range(rounds):
+        for name in names:
+            run_commands.advance(world.host(name), world.loaded(name))
+            world.net.clock.sleep(300 / len(names))
+
+
+def members_of(starts):
+    return {name for _, name in starts}
+
+
+def test_a_failure_holds_the_others_back_until_the_command_succeeds(world):
+    starts = fail_on(world, "a")
+    slow_steps(world, "abc", 6)
+    assert members_of(starts) == {"a"}
+    assert not run_commands.is_under_way(world.host("b"))  # The fast timer would run for days.
+    for node in world.net.nodes.values():
+        node.units.background_fails = False
+    slow_steps(world, "abc", 1)
+    assert not any(is_due(world, name) for name in "abc")
+
+
+def test_a_hanging_command_holds_the_others_back(world):
     starts = provide(world, "ab")
     world.net.nodes["a"].units.background_seconds = 10**6
     make_due(world, "ab")
-    steps(world, "ab", 1000)
-    begun, on_b = starts[0][0], next(time for time, name in starts if name == "b")
-    assert 0 <= on_b - begun - turns.COMMAND_SECONDS - turns.HOLD_SECONDS < turns.COMMAND_SECONDS
+    slow_steps(world, "ab", 6)
+    assert members_of(starts) == {"a"}
     assert "timed out after 5 minutes" in world.tend_step("a", "programs").text
-    assert not is_due(world, "b")
+
+
+@pytest.mark.lives
+def test_each_member_says_what_waits_and_the_program_can_be_given_up(world):
+    starts = provide(world)
+    world.net.nodes["a"].units.background_fails = True
+    make_due(world, "ab")  # c's renewal comes later.
+    world.tends("abc")
+    (on_a,), (on_b,), (on_c,) = (warned(world, name) for name in "abc")
+    assert "has failed. Other members wait" in on_a["text"]
+    assert "api has failed on a. This node waits" in on_b["text"]
+    assert on_b["remedy"] == on_c["remedy"] == f"on a, {on_a['remedy']}"
+    give_up = re.findall(r"`keel (.*?)`", on_a["remedy"])[-1]
+    assert typed(world, "a", give_up)[0] == Exit.DONE
+    world.net.clock.sleep(turns.SETTLE_SECONDS)
+    world.tends("abc")
+    assert [name for _, name in starts] == ["a", "b"]
+    assert [codes(world, name) for name in "abc"] == [[], [], []]
+
+
+@pytest.mark.parametrize("seconds", [0, 10**6], ids=["failed", "hanging"])
+def test_the_hold_outlasts_a_boot(world, seconds):
+    starts = provide(world)
+    units = world.net.nodes["a"].units
+    units.background_fails, units.background_seconds = True, seconds
+    make_due(world, "abc")
+    steps(world, "a", 5)
+    world.net.nodes["a"].power_off()
+    world.boot("a")
+    assert not world.host("a").paths.program_turn.exists()
+    slow_steps(world, "bc", 1)
+    assert members_of(starts) == {"a"}
+    world.tend("a")
+    assert (len(starts), failed(world, "a")) == (2, ["credential-command"])
+
+
+def test_a_member_of_the_previous_release_understands_the_hold(world):
+    """That release refuses a message with any other field."""
+    fail_on(world, "a")
+    world.net.clock.sleep(86400)
+    assert codec.to_json(turns.answer(world.host("a"))) == {
+        "with_command": ["api"],
+        "without_command": [],
+        "is_asking": False,
+        "failed": ["api"],
+    }
+
+
+def test_two_members_that_have_failed_both_retry_and_both_hold_the_third(world):
+    starts = fail_on(world, "ab")
+    slow_steps(world, "abc", 2)
+    assert members_of(starts) == {"a", "b"}
+    assert "has failed on a, b" in world.tend_step("c", "programs").text
+    world.net.nodes["a"].units.background_fails = False
+    slow_steps(world, "abc", 2)
+    assert (is_due(world, "a"), members_of(starts)) == (False, {"a", "b"})
+
+
+def test_a_new_command_ends_the_hold_only_by_its_success(world):
+    starts = fail_on(world, "a")
+    credential_commands.provide(world.host("a"), world.loaded("a"), "api", "postgres", "another")
+    slow_steps(world, "bc", 1)
+    assert starts == []
+
+
+def test_a_failure_holds_no_other_program_back(world):
+    fail_on(world, "a")
+    provide(world, "b", program="web")
+    programs.mark_in_use(world.host("b"), "web", "older files")
+    world.net.nodes["b"].units.background_fails = False
+    steps(world, "b", 20)
+    assert list(programs.pending_commands(world.host("b"))) == ["api"]
+
+
+def test_the_failure_of_a_dead_member_holds_nobody_back(world):
+    starts = fail_on(world, "a")
+    world.net.nodes["a"].power_off()
+    steps(world, "b", 70)
+    assert members_of(starts) == {"b"}
+
+
+def test_a_failure_that_the_previous_release_recorded_still_holds(world):
+    starts = provide(world)
+    make_due(world, "abc")
+    failure = {"first": 0.0, "last": 0.0, "why": "has failed"}
+    world.host("a").paths.program_turn.write_text(json.dumps({"failures": {"api": failure}}))
+    slow_steps(world, "bc", 1)
+    assert starts == []
 
 
 def test_files_that_change_during_a_command_need_another_run(world):
