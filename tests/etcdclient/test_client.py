@@ -16,7 +16,7 @@ from keel.mesh.etcdclient.transport import MAX_ANSWER_BYTES
 from keel.mesh.etcdpki import parse_credential
 from keel.mesh.etcdpki.certs import der
 from keel.ports.etcd import Alarm, EtcdMember, EtcdStatus, KeyCount, KeyValue, Transfers
-from keel.results.errors import EtcdError, Internal
+from keel.results.errors import BadValue, EtcdError, Internal
 from keel.values.record_types import replace
 from keel.values.types import LOCALHOST, Secret
 from tests.etcdclient.gateway import serve, write_files
@@ -511,6 +511,12 @@ def test_a_closed_port_means_unavailable(tmp_path):
     )
     assert error_of(client.status).grpc_code == GrpcCode.UNAVAILABLE
     assert error_of(client.served).grpc_code == GrpcCode.UNAVAILABLE
+
+
+@pytest.mark.parametrize("address", ["localhost", "127.0.0.1", "[::1]", None])
+def test_the_client_needs_an_ipv6_address(tmp_path, address):
+    with pytest.raises(BadValue, match="expected an IPv6 address"):
+        GatewayClient(address, write_files(tmp_path), VirtualClock())
 
 
 class Hurried(VirtualClock):

@@ -4,6 +4,7 @@ etcd would decode a `str` key as base64, and a `timedelta` would be sent as its 
 only one meaning is converted, such as 60.0 or "60" for a number.
 """
 
+from ipaddress import IPv6Address
 from typing import Any, TypeVar
 
 import msgspec
@@ -27,6 +28,14 @@ def read(name: str, value: Any, kind: type[T]) -> T:
     except msgspec.ValidationError as error:
         problem = f"expected {kind.__name__}, not {type(value).__name__}"
         raise WrongType(name, problem, remedy="convert the argument in your program") from error
+
+
+def ipv6_address(name: str, value: Any) -> IPv6Address:
+    try:
+        return IPv6Address(str(value))
+    except ValueError as error:
+        remedy = 'pass the overlay address of a member, or "::1" for this node'
+        raise BadValue(name, "expected an IPv6 address", remedy=remedy) from error
 
 
 def number(name: str, value: Any) -> str:

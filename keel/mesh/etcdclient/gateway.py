@@ -37,7 +37,7 @@ from keel.mesh.etcdclient.answers import (
     parse_quota,
     parse_transfers,
 )
-from keel.mesh.etcdclient.arguments import number, read
+from keel.mesh.etcdclient.arguments import ipv6_address, number, read
 from keel.mesh.etcdclient.transport import MAX_ANSWER_BYTES, TOO_LARGE, Connections, Json, Transport
 from keel.ports import Clock, Deadline
 from keel.ports.etcd import (
@@ -89,7 +89,7 @@ class GatewayClient:
     def __init__(
         self, address: IPv6Address, files: ClientFiles, clock: Clock, *, ports: Ports | None = None
     ) -> None:
-        self._address = IPv6Address(str(address))
+        self._address = ipv6_address("address", address)
         self._files = files
         self._clock = clock
         self._ports = ports or Ports()
