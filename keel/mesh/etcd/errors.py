@@ -11,6 +11,7 @@ from keel.results.errors import EtcdError
 
 
 class GrpcCode(IntEnum):
+    CANCELLED = 1
     UNKNOWN = 2
     INVALID = 3
     DEADLINE = 4
@@ -36,6 +37,8 @@ class Cause(StrEnum):
     NO_LEASE = "no-lease"
     TOO_LARGE = "too-large"
     TOO_MANY_OPERATIONS = "too-many-operations"
+    BUSY = "busy"
+    """etcd has committed far more entries than it has applied."""
     AUTH_REQUIRED = "auth-required"
     """etcd's user authentication is enabled, and keel's certificate names no user."""
     OTHER = "other"  # the change may still be committed, so read the member list before a retry
@@ -60,6 +63,25 @@ def cause_of(error: EtcdError) -> Cause:
     return Cause.OTHER
 
 
+def is_transient(error: EtcdError) -> bool:
+    """Whether the same request may succeed later. A failed write may have been committed.
+
+    etcd has no code for the errors of Raft and of its gateway's own connection. A change of the
+    leader gives UNKNOWN with "raft proposal dropped", and a restart gives "malformed header".
+    """
+    cause = cause_of(error)
+    if cause is Cause.AUTH_REQUIRED:
+        return False
+    return error.grpc_code in _INTERRUPTIONS or cause is Cause.BUSY
+
+
+_INTERRUPTIONS = (
+    GrpcCode.CANCELLED,
+    GrpcCode.UNKNOWN,
+    GrpcCode.DEADLINE,
+    GrpcCode.INTERNAL,
+    GrpcCode.UNAVAILABLE,
+)
 _TABLE = (
     (GrpcCode.UNAVAILABLE, "unhealthy cluster", Cause.UNHEALTHY),
     (GrpcCode.PRECONDITION, "too many learner members", Cause.TOO_MANY_LEARNERS),
@@ -73,5 +95,6 @@ _TABLE = (
     (GrpcCode.NOT_FOUND, "requested lease not found", Cause.NO_LEASE),
     (GrpcCode.INVALID, "request is too large", Cause.TOO_LARGE),
     (GrpcCode.EXHAUSTED, "message larger than max", Cause.TOO_LARGE),
+    (GrpcCode.EXHAUSTED, "too many requests", Cause.BUSY),
     (GrpcCode.INVALID, "too many operations in txn request", Cause.TOO_MANY_OPERATIONS),
 )

@@ -7,8 +7,9 @@ range until the range is narrow, and reads its pages from the narrow ranges.
 
 from bisect import bisect_left
 from collections.abc import Iterator
-from functools import cache
+from functools import cache, partial
 
+from keel.mesh.etcd.backup.retries import retried
 from keel.mesh.etcd.errors import Cause, GrpcCode, cause_of
 from keel.ports import Clock
 from keel.ports.etcd import EtcdApi, KeyPage, KeyValue
@@ -32,18 +33,25 @@ def prefix_range(prefix: bytes) -> tuple[bytes, bytes]:
 
 
 def read_all(
-    etcd: EtcdApi, clock: Clock, revision: int, *, prefix: bytes = b"", or_newer: bool = False
+    etcd: EtcdApi,
+    clock: Clock,
+    revision: int,
+    *,
+    prefix: bytes = b"",
+    or_newer: bool = False,
+    retry_seconds: float = 0.0,
 ) -> Iterator[KeyValue]:
     """Yield every key at `revision` that begins with `prefix`.
 
     etcd may compact that revision during the read. With `or_newer`, the remaining keys are then
-    read at the newest revision. Without it, the read fails.
+    read at the newest revision. Without it, the read fails. A request with a transient error is
+    repeated for `retry_seconds`.
     """
     reader = _Reader(etcd, clock, revision, or_newer)
     start, end = prefix_range(prefix)
     ends = [end]  # the ends of the nested ranges, with the innermost last
     while ends:
-        page = reader.page(start, ends[-1])
+        page = retried(clock, partial(reader.page, start, ends[-1]), retry_seconds)
         yield from page.keys
         remaining = page.count - len(page.keys)
         if remaining <= 0 or not page.keys:
@@ -51,7 +59,8 @@ def read_all(
             continue
         last = page.keys[-1].key
         start = last + b"\0"
-        if remaining > NARROW and (middle := reader.halve(last, ends[-1], remaining)):
+        halve = partial(reader.halve, last, ends[-1], remaining)
+        if remaining > NARROW and (middle := retried(clock, halve, retry_seconds)):
             ends.append(middle)
 
 

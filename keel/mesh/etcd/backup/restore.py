@@ -52,6 +52,7 @@ from keel.mesh.etcd.backup.restore_protection import (
 )
 from keel.mesh.etcd.backup.restore_record import Begun, Order, Scope
 from keel.mesh.etcd.backup.restore_writes import Writer
+from keel.mesh.etcd.backup.retries import RETRY_SECONDS, retried
 from keel.mesh.etcdstate.remedies import PATRONI_STEPS
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
@@ -181,9 +182,11 @@ def restore(host: Host, request: Request, confirm: Callable[[Survey], bool]) -> 
     node = store.require(host)
     with _opened(host, request) as (snapshot, declarations):
         earlier = restore_record.announce(host, _order(host, node, request, declarations))
-        expected = _confirmed(partial(_check, host, node, request, snapshot, declarations), confirm)
+        # etcd has just responded, so from here on the restore waits for it.
+        check = partial(_check, host, node, request, snapshot, declarations)
+        expected = _confirmed(partial(retried, host.clock, check), confirm)
         # A program may have declared a prefix while the operator read the question.
-        order = _order(host, node, request, declarations)
+        order = retried(host.clock, partial(_order, host, node, request, declarations))
         begun = restore_record.unfinished(host, node.mesh)
         unfinished = tuple(one for one in begun if not order.settles(one))
         has_work = expected.writes > 0 or unfinished != begun
@@ -196,7 +199,7 @@ def restore(host: Host, request: Request, confirm: Callable[[Survey], bool]) -> 
         protected = snapshots.protected(host)
         snapshots.protect(host, {*protected, request.file.name})
         # Keys that are created after this revision stay, because `current` may lack them (R3).
-        revision = host.etcd_at(LOCALHOST).count_keys().revision
+        revision = retried(host.clock, host.etcd_at(LOCALHOST).count_keys).revision
         # An interrupted restore needs a new snapshot too, because programs may have written since.
         current = snapshots.path(host, snapshots.take(host))
         undo = earlier or current
@@ -207,7 +210,8 @@ def restore(host: Host, request: Request, confirm: Callable[[Survey], bool]) -> 
                 raise _no_undo(problem)
             restore_record.begin(host, order, undo)
             host.console.say(f"The snapshot {undo} has the data from before the restore.")
-            changes = _compare(request.scope, snapshot, _live(host, request.scope, revision))
+            live = _live(host, request.scope, revision, retry_seconds=RETRY_SECONDS)
+            changes = _compare(request.scope, snapshot, live)
             writer = Writer(host, snapshot, total_bytes=expected.size_bytes)
             writer.write(_batches(order, changes, done))
         if has_work:
@@ -293,9 +297,13 @@ def _check(
     return survey
 
 
-def _live(host: Host, scope: Scope, revision: int) -> Iterator[KeyValue]:
+def _live(
+    host: Host, scope: Scope, revision: int, *, retry_seconds: float = 0.0
+) -> Iterator[KeyValue]:
     etcd = host.etcd_at(LOCALHOST)
-    return read_all(etcd, host.clock, revision, prefix=scope.prefix, or_newer=True)
+    return read_all(
+        etcd, host.clock, revision, prefix=scope.prefix, or_newer=True, retry_seconds=retry_seconds
+    )
 
 
 def _compare(scope: Scope, then: Iterable[KeyValue], now: Iterable[KeyValue]) -> Iterator[Change]:
