@@ -22,6 +22,46 @@ import_from_server() {
     [ "$(sql 'select count(*) from pg_database')" = 4 ]
 }
 
+# No write changes a row count. Writes to another database, and a vacuum, do not count.
+forgotten_writer() {
+    sql 'create database old'
+    as_postgres psql -Xq --set ON_ERROR_STOP=1 old <<'SQL'
+create table updated as select 1 as id;
+create table deleted as table updated;
+create unlogged table truncated as table updated;
+create table altered ();
+create sequence numbers;
+select nextval('numbers'), lo_from_bytea(7, 'old');
+-- The load stops at this view until the writer has ended.
+create function pause() returns integer language plpgsql as $$ begin
+    while current_database() <> 'old' and pg_stat_file('/tmp/written', true) is null loop perform pg_sleep(0.1); end loop;
+    return 1;
+end $$;
+create materialized view paused as select public.pause();
+SQL
+    import_errors dbname=old --into new >/tmp/output &
+    import=$!
+    until sql 'select wait_event from pg_stat_activity' | grep PgSleep; do sleep 0.2; done
+    as_postgres psql -Xq --set ON_ERROR_STOP=1 old <<'SQL'
+update updated set id = 2;
+delete from deleted; insert into deleted values (2);
+truncate truncated; insert into truncated values (2);
+alter table altered add note text;
+select nextval('numbers'), lo_put(7, 0, 'new');
+alter database old set work_mem = '7MB';
+SQL
+    touch /tmp/written
+    if wait $import; then return 1; fi
+    for part in 'table data public.'{updated,deleted,truncated} 'table public.altered' \
+        'sequence set public.numbers' 'large objects' 'database properties old'; do
+        grep -Fx "  $part" /tmp/output
+    done
+
+    as_postgres psql -Xq <<<'insert into orders values (1) \watch 0.2' >/dev/null &
+    as_postgres psql -Xq old <<<'vacuum analyze \watch 1' >/dev/null &
+    keel-postgresql-import dbname=old --into new | grep 'has found no change'
+}
+
 import_from_dumps() {
     start_other_server
     cd /root # The user postgres cannot read this directory.

@@ -20,6 +20,7 @@ STORIES = {
     ),
     "imports": (
         "import_from_server",
+        "forgotten_writer",
         "import_from_dumps",
         "interrupted_import",
         "unusual_databases",

@@ -10,7 +10,8 @@ from tests.database.imports.import_kit import ADDRESS, SHOP
 
 def test_the_database_and_its_users_arrive_and_the_server_is_only_read(primary):
     output = primary.run(ADDRESS)
-    assert output.endswith("4 rows. Every table has as many rows as on the other server.")
+    assert "4 rows. Every table has as many rows as on the other server." in output
+    assert output.endswith("A second dump has found no change there.")
     assert primary.shop.tables == SHOP
     assert set(primary.cluster.roles) == {"postgres", "app", "legacy", "readers"}
     assert {statement.split()[0] for statement in primary.other.statements} == {"set", "select"}

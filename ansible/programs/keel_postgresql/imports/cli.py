@@ -11,7 +11,7 @@ from pathlib import Path
 
 from keel_postgresql.host import Failure, Host, Session, SqlError
 
-from . import programs, server, settings, target, users
+from . import changes, programs, server, settings, target, users
 from .dump import Dump
 from .server import Server
 
@@ -58,6 +58,13 @@ def workplace(host: Host) -> Iterator[None]:
             shutil.rmtree(work)
 
 
+def require_unchanged(host: Host, source: Server, dump: Dump) -> None:
+    """The second dump replaces the first one's file, and so needs no more room."""
+    host.say("Looking for changes on the other server, with a second dump.")
+    before = changes.digests_of(dump)
+    changes.require_none(before, changes.digests_of(Dump(host, source.dump())))
+
+
 def import_database(
     host: Host, session: Session, source: Server | Dump, name: str | None, roles: str
 ) -> None:
@@ -65,6 +72,7 @@ def import_database(
         target.require_free(host, session, name or source.database)
         source.log_in()
         roles = roles or source.users()
+        source.require_room()
         dump = Dump(host, source.dump())
     else:
         dump = source
@@ -85,6 +93,9 @@ def import_database(
         host.say("Comparing the row counts.")
         with source.connect() if isinstance(source, Server) else nullcontext() as other:
             result = target.compare(host, contents, other)
+        if isinstance(source, Server):
+            require_unchanged(host, source, dump)
+            result += " A second dump has found no change there."
         host.say("Waiting until a standby has the database.")
         target.publish(session, name)
     settings.warn(host, session, name)

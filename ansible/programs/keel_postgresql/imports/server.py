@@ -105,10 +105,13 @@ class Server:
             options.append("--no-role-passwords")
         return programs.output(self.host, "pg_dumpall", "-w", *options, self.as_option())
 
-    def dump(self) -> Path:
+    def require_room(self) -> None:
         megabytes = self.ask("select pg_database_size(current_database())") // MB
         programs.require_room(self.host, megabytes)
-        self.host.say(f"Dumping {self.database}, which has {megabytes} MB before compression.")
+        self.host.say(f"The database has {megabytes} MB before compression.")
+
+    def dump(self) -> Path:
+        self.host.say(f"Dumping {self.database}.")
         file = programs.work(self.host) / "dump"
         file.touch()
         options = ("--format=custom", "--compress=zstd:1", "--lock-wait-timeout=60s")

@@ -19,7 +19,7 @@ from keel_postgresql.health.commits import CONFIRMED
 from keel_postgresql.host import Failure, Host, Session, SqlError
 from keel_postgresql.patroni import PATRONICTL
 
-from . import programs
+from . import changes, programs
 from .dump import RESTORE, WITH_SCHEMA, Contents, Dump
 
 UNFINISHED = "keel: unfinished import"
@@ -233,8 +233,7 @@ def compare(host: Host, contents: Contents, server: Session | None) -> str:
             for name, number in theirs.items():
                 written = name.removeprefix("only ").encode()
                 there[name_here(session, tables, written, "UTF8") or name] = number
-        hint = "Hint: stop the applications that write there. For a rehearsal, import a dump."
-        require_equal(here, there, "on the other server", hint)
+        require_equal(here, there, "on the other server", changes.HINT)
         return f"{total}. Every table has as many rows as on the other server."
     if unknown := sorted(name.removeprefix("only ") for name in ordinary - dumped.keys()):
         return (

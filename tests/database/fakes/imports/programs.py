@@ -94,7 +94,9 @@ class FakePrograms:
             assert entries == ["3433"]
             return Done(output=parts["definition"])
         if call.option("file") == "-":
-            return Done(output=parts["sql"])
+            script = (parts["definition"] if "--create" in call.argv else "") + parts["sql"]
+            key = f"key{len(self.host.calls)}"  # Each run has another one.
+            return Done(output=script.replace("restrict key\n", f"restrict {key}\n"))
         return self.load(call, parts["sql"], stops="--exit-on-error" in call.argv)
 
     def psql(self, call: Call) -> Done:
