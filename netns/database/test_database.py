@@ -18,6 +18,7 @@ STORIES = {
         *("first_run", "missing_extension", "new_passwords", "default_role", "lost_backups"),
         *("full_primary", "new_tablespace"),
     ),
+    "forks": ("lost_commit", "overwritten_commit", "no_false_fork"),
     "imports": (
         "import_from_server",
         "forgotten_writer",

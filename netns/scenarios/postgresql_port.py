@@ -112,7 +112,8 @@ def take_over(lab: Lab, report: Report, laptop: Laptop) -> None:
     rules = session.ask("select count(*) from pg_hba_file_rules where auth_method = 'reject'")
     report.expect(rules == "1" and "now take effect" in output, "pg_hba from edit-config counts")
     session.close()
-    is_reported = "shared_buffers, the deadlines for connections. Hint: run the playbook" in output
+    reasons = "shared_buffers, track_commit_timestamp, the deadlines for connections"
+    is_reported = f"{reasons}. Hint: run the playbook" in output
     report.expect(is_reported, "the run names the settings that need a restart")
     report.expect("postgresql_update" in output, "the run names the playbook for that restart")
     lab.exec(B, ["systemctl", "restart", "haproxy"])

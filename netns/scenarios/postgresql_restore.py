@@ -1,7 +1,8 @@
 """etcd and disks go back in time under the playbook's database. No host discards a commit.
 
 Nobody takes care: the host that lacks the commits always starts first. etcd's snapshot names a as
-the primary, while only b and c have the newest commits.
+the primary, while only b and c have the newest commits. The primary also returns to
+snapshots with its memory.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from netns.machines.lab import Lab, forget_snapshot
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name, names
 from netns.scenario import Report
-from netns.steps import etcdcluster, postgresql, postgresql_faults as faults
+from netns.steps import etcdcluster, postgresql, postgresql_faults as faults, postgresql_snapshot
 from netns.steps.postgresql import ROWS, count_rows, insert_rows, switch_over
 from netns.steps.postgresql_faults import Database, patroni
 
@@ -45,6 +46,8 @@ def run(lab: Lab, report: Report) -> None:
     reset(database, snapshot)
     without_keys(database, snapshot)
     reset_while_running(database, snapshot)
+    postgresql_snapshot.keep_standbys_history(database)
+    postgresql_snapshot.keep_primary_history(database)
     repeated_timeline(database)
 
 

@@ -100,7 +100,7 @@ def refusals(report: Report, laptop: Laptop) -> None:
 
 
 def first_run(lab: Lab, report: Report, laptop: Laptop) -> None:
-    parameters = {**postgresql_faults.PARAMETERS, "log_statement": "ddl", "jit": False}
+    parameters = {"log_statement": "ddl", "jit": False}
     write_inventory(
         laptop,
         **OBJECTS,
@@ -135,7 +135,7 @@ def changes(lab: Lab, report: Report, laptop: Laptop) -> None:
         lab.put(name, etcdoptions.SPEC, spec, mode=0o640)
         etcdoptions.apply(lab, name)
     lab.exec(A, [*PATRONICTL, "edit-config", "--force", "--pg", "synchronous_commit=local"])
-    parameters = {**postgresql_faults.PARAMETERS, "log_statement": "ddl", "max_connections": 120}
+    parameters = {"log_statement": "ddl", "max_connections": 120}
     own = {f"keel_{name}": value for name, value in OBJECTS.items()}
     of_another_role: dict[str, Any] = {
         name: [{"name": "other", "state": "absent"}] for name in OBJECTS

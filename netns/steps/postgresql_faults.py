@@ -26,8 +26,6 @@ HOSTS = (A, B, C)
 FAMILY = Family.IPV4
 NAT = {C: Nat.MASQUERADE}
 """Scenarios share a saved database only if their networks are equal."""
-PARAMETERS = {"track_commit_timestamp": "on"}
-"""The times of the commits say exactly which rows a restore must have."""
 WORK = {
     "rewind": r"^/usr/lib/postgresql/17/bin/pg_rewind .*--source-server",
     "copy": r"/pg_basebackup ",
@@ -110,8 +108,7 @@ def install(lab: Lab, report: Report, **variables: Any) -> None:
 def write_inventory(laptop: Laptop, store: SftpStore, variables: Variables) -> None:
     behind_nat = laptop.lab.state().nat
     hosts = {name: laptop.host(name, public=name not in behind_nat) for name in HOSTS}
-    parameters = {**PARAMETERS, **variables.get("postgresql_parameters", {})}
-    variables = {**store.variables(), **variables, "postgresql_parameters": parameters}
+    variables = {**store.variables(), **variables}
     laptop.write_inventory(hosts, keel_spec={"etcd": {"election_ms": 1500}}, **variables)
 
 

@@ -35,7 +35,7 @@ def is_copying(node):
 
 def test_a_broken_standby_tries_the_archive_and_is_then_copied(cluster):
     primary, _, broken = cluster.nodes
-    broken.host.configure_patroni(recovery_conf={})
+    broken.host.configure_patroni(parameters={"archive_command": "pgbackrest-push"})
     wanted = broken.host.layout.path("/run/postgresql-repair/read-archive")
     broken.damage()
     broken.run_timer(UNTIL_COPY - 1)

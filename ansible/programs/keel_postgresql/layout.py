@@ -48,6 +48,11 @@ class Layout:
         return self.data / "pg_wal"
 
     @property
+    def hold(self) -> Path:
+        """Exists while this standby has a commit that a primary has lost."""
+        return self.data / "keel.hold"
+
+    @property
     def old_data(self) -> Path:
         """Has a directory for each copy by the repair, with the data that the repair has kept."""
         return self.data.with_suffix(".old")

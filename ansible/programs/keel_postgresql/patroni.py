@@ -81,7 +81,7 @@ def _parse_config(found: Document) -> Config:
         superuser=account(accounts["superuser"]),
         replicator=account(accounts["replication"]),
         etcd_members=tuple(found.get("etcd3", {}).get("hosts", ())),
-        has_archive="recovery_conf" in found["postgresql"],
+        has_archive="archive_command" in found["postgresql"].get("parameters", {}),
     )
 
 

@@ -54,6 +54,11 @@ def is_down(error: SqlError) -> bool:
     return re.search("Is the server running|the database system is", str(error)) is not None
 
 
+def hosts_in(setting: str) -> list[str]:
+    """Return the addresses in a value of primary_conninfo."""
+    return re.findall(r"\bhost='?([^\s']+)", setting)
+
+
 def identifier(name: str) -> str:
     return '"' + name.replace('"', '""') + '"'
 

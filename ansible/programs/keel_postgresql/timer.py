@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 from keel_postgresql import patroni, sql
-from keel_postgresql.failover import election
+from keel_postgresql.failover import election, hold
 from keel_postgresql.host import Host, SqlError
 from keel_postgresql.repair import slots, standby
 
@@ -21,6 +21,7 @@ def drop_lost_slots(host: Host) -> None:
 def main(host: Host, _: Sequence[str]) -> int:
     config = patroni.read_config(host)
     election.tend(host, config)
+    hold.tend(host, config)
     standby.tend(host, config)
     drop_lost_slots(host)
     return 0

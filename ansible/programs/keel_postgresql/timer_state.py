@@ -10,6 +10,8 @@ from keel_postgresql.host import Host
 
 STALL = "stall.json"
 HANDED_OVER = "handed-over.json"
+SOURCE = "source.json"
+"""The primary with which this standby has compared. `await-primary` compares only if it exists."""
 READ_ARCHIVE = "read-archive"
 """pgbackrest-fetch asks the repository only while this file exists."""
 

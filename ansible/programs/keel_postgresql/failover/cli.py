@@ -3,6 +3,7 @@
 prepare-start       prints the members of etcd with which Patroni can start
 guard               succeeds if this host may be promoted
 may-rewind          succeeds if a rewind of this host discards no acknowledged commit
+compare             holds this standby if its primary has lost a commit
 has-room            succeeds if this host has enough room to take over
 consent             lets this host be promoted once, although it may lack commits
 keep-hosts NAME...  removes all other hosts from the list, unless their Patroni runs
@@ -13,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 
 from keel_postgresql import patroni, room
-from keel_postgresql.failover import guard, record, start
+from keel_postgresql.failover import guard, hold, record, start
 from keel_postgresql.host import Failure, Host, SqlError
 from keel_postgresql.repair.primary import find_healthy, find_promoted
 from keel_postgresql.retry import repeat
@@ -24,6 +25,11 @@ RECORD_ATTEMPTS = 5
 
 def require_rewindable(host: Host) -> None:
     config = patroni.read_config(host)
+    if hold.read(host):
+        raise Failure(
+            "This host is not rewound, because it has commits that a primary has lost."
+            f" Hint: choose a history. See {hold.MANUAL}."
+        )
 
     def must_keep_data() -> bool:
         if (primary := find_promoted(host, config)) is None:
@@ -63,6 +69,11 @@ def main(host: Host, arguments: Sequence[str]) -> int:
             return 0 if guard.allows_promotion(host) else 1
         case ["may-rewind"]:
             require_rewindable(host)
+        case ["compare"]:
+            try:
+                hold.compare_before_connecting(host)
+            except SqlError as error:
+                raise Failure(f"The last commits cannot be compared: {error}") from None
         case ["has-room"]:
             return 0 if room.can_take_over(host) else 1
         case ["consent"]:
@@ -74,7 +85,7 @@ def main(host: Host, arguments: Sequence[str]) -> int:
                 raise Failure(f"The primary cannot be asked: {error}") from None
         case _:
             raise Failure(
-                "The command must be prepare-start, guard, may-rewind, has-room, consent or"
-                " keep-hosts."
+                "The command must be prepare-start, guard, may-rewind, compare, has-room, consent"
+                " or keep-hosts."
             )
     return 0

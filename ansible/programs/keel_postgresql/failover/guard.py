@@ -8,12 +8,14 @@ Invariants:
 * The operator's consent allows one promotion. The hosts that it passes over keep their data.
 * While a witness's disk may have gone back, the hook waits a little for the remaining host, and
   then passes over that host.
+* The promotion of a held standby passes over all other hosts, because their positions may belong
+  to the other history. No consent promotes a held standby whose log has lost the commit.
 """
 
 from __future__ import annotations
 
 from keel_postgresql import patroni, room, sql
-from keel_postgresql.failover import keys, record, rule, survey
+from keel_postgresql.failover import hold, keys, record, rule, survey
 from keel_postgresql.failover.record import Record
 from keel_postgresql.failover.rule import Answer, Position, Promotion, Survey, Verdict
 from keel_postgresql.host import Failure, Host, SqlError
@@ -32,6 +34,8 @@ REPLAY_SECONDS = 300
 
 def judge(host: Host, found: Survey) -> Verdict:
     """Apply the rule, with its exceptions for the operator's consent and for a full disk."""
+    if (held := hold.read(host)) and not held.is_in_log:
+        return Verdict(Answer.NO, "only its running server has its last commits")
     if record.consent(host).exists() and not found.own.is_replaying:
         return Verdict(Answer.YES, "the operator has chosen this host")
     if found.own.is_barred and not found.own.is_replaying:
@@ -58,7 +62,8 @@ def note_promotion(host: Host, config: Config, found: Survey, known: Record) -> 
     promotion = Promotion(name=config.name, timeline=found.own.position.timeline + 1)
     if is_forced(found):
         record.protect_old_data(host)
-        missing = known.hosts - {config.name, *found.witnesses}
+        witnesses = () if hold.read(host) else found.witnesses
+        missing = known.hosts - {config.name, *witnesses}
         record.note_promotion(host, config, promotion, passed_over=missing)
     elif doubted := known.doubted_by(found):
         after = None if found.has_old_record else replayed(host, found)
@@ -71,6 +76,7 @@ def note_promotion(host: Host, config: Config, found: Survey, known: Record) -> 
         record.note_promotion(host, config, promotion)
     keys.end_timeline(host, config, found.own.position)
     record.note_return(host, config, known)
+    hold.release(host)
     record.consent(host).unlink(missing_ok=True)
 
 

@@ -41,6 +41,13 @@ class Position:
 
 
 @dataclass(frozen=True, kw_only=True)
+class Commit:
+    xid: int
+    time: str
+    """In UTC, as `2027-01-15 07:00:00.123456`."""
+
+
+@dataclass(frozen=True, kw_only=True)
 class Report:
     """What a host's server says about itself."""
 

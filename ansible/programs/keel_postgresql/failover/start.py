@@ -11,7 +11,7 @@ server is isolated until the repair has put its data aside.
 from __future__ import annotations
 
 from keel_postgresql import patroni
-from keel_postgresql.failover import keys, own_log, record
+from keel_postgresql.failover import hold, keys, own_log, record
 from keel_postgresql.host import Failure, Host
 
 
@@ -26,6 +26,7 @@ def prepare(host: Host) -> list[str]:
             host.layout.isolation.touch()
         else:
             host.layout.isolation.unlink(missing_ok=True)
+            hold.compare_before_start(host, config)
         return sorted(config.etcd_members, key=lambda one: one != address)
     raise Failure(
         f"Patroni waits, because etcd does not serve at {' or '.join(config.etcd_members)}."

@@ -6,7 +6,6 @@ its disk, or where a standby takes its log from.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
 from contextlib import AbstractContextManager
 from dataclasses import replace
@@ -32,6 +31,7 @@ STATE = """
         (select wait_event from pg_stat_activity where backend_type = 'startup'),
         exists (select from pg_ls_dir(%s, true, false) as copy
                 where (pg_stat_file(%s || '/' || copy || '/data', true)).isdir),
+        (pg_stat_file(%s, true)).size is not null,
         (pg_stat_file(%s, true)).size is not null
 """
 WAITS_FOR_LOG = ("RecoveryWalStream", "RecoveryRetrieveRetryInterval")
@@ -49,17 +49,19 @@ def connect_to_peer(host: Host, config: Config, peer: Member) -> AbstractContext
 def read_report(host: Host, session: Session, name: str, candidate: str) -> Report:
     """`candidate` is an address. The position is read last, so a final position cannot grow."""
     old, mark = str(host.layout.old_data), str(host.layout.doubt)
-    (state,) = session.query(STATE, old, old, mark)
-    is_standby, setting, sender, wait_event, has_old_data, may_have_gone_back = state
+    (state,) = session.query(STATE, old, old, mark, str(host.layout.hold))
+    is_standby, setting, sender, wait_event, has_old_data, may_have_gone_back, is_held = state
     ((_, timeline, offset, _),) = session.query("IDENTIFY_SYSTEM")
-    sources = {*re.findall(r"\bhost='?([^\s']+)", setting), sender}
+    sources = {*sql.hosts_in(setting), sender}
+    is_waiting = wait_event in WAITS_FOR_LOG or (is_held and wait_event == "RestoreCommand")
     return Report(
         name=name,
         position=Position(int(timeline), sql.position(offset)),
-        is_replaying=is_standby and wait_event not in WAITS_FOR_LOG,
+        is_replaying=is_standby and not is_waiting,
         has_other_source=not is_standby or bool(sources - {candidate, None}),
         has_old_data=has_old_data,
         may_have_gone_back=may_have_gone_back,
+        is_barred=is_held,
     )
 
 
@@ -75,11 +77,14 @@ def take(
     """Return the survey, and why hosts have not reported. Raises SqlError."""
     from concurrent.futures import ThreadPoolExecutor  # An idle pass of the timer needs none.
 
+    def with_bar(report: Report) -> Report:
+        is_barred = report.is_barred or known.bars(report.name, report.position.timeline)
+        return replace(report, is_barred=is_barred)
+
     def ask(peer: Member) -> Report | str:
         try:
             with connect_to_peer(host, config, peer) as session:
-                report = read_report(host, session, peer.name, config.address)
-            return replace(report, is_barred=known.bars(peer.name, report.position.timeline))
+                return with_bar(read_report(host, session, peer.name, config.address))
         except SqlError as error:
             return f"{peer.name}: {' '.join(str(error).split())}"
 
@@ -89,7 +94,7 @@ def take(
     # This host is asked last, because it may still receive the log that the others have reported.
     own = read_own_report(host, config)
     survey = Survey(
-        own=replace(own, is_barred=known.bars(own.name, own.position.timeline)),
+        own=with_bar(own),
         others=[one for one in replies if isinstance(one, Report)],
         hosts=len({*known.hosts, config.name, *(one.name for one in peers)}),
         last=known.last,

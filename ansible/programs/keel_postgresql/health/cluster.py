@@ -30,10 +30,11 @@ from contextlib import suppress
 from typing import Any
 
 from keel_postgresql import patroni, plugin, room
-from keel_postgresql.failover import record
+from keel_postgresql.failover import history, hold, record
+from keel_postgresql.failover.hold import Hold
 from keel_postgresql.failover.record import Record
 from keel_postgresql.failover.rule import Impasse, Promotion
-from keel_postgresql.host import MB, Failure, Host
+from keel_postgresql.host import MB, Failure, Host, SqlError
 from keel_postgresql.patroni import PATRONICTL
 from keel_postgresql.plugin import CRITICAL, UNKNOWN, WARNING, Problem
 
@@ -43,9 +44,10 @@ MAX_REPLAY_LAG = 1024 * MB
 """A long query on a standby delays the replay, but that standby still confirms commits."""
 BROKEN = "does not stream"
 MUST_KEEP_DATA = "keel_must_keep_data"
+HOLD = "keel_hold"
 
 Status = Mapping[str, Any]
-"""A host's reply to GET /patroni, and MUST_KEEP_DATA. It is empty if the host does not respond."""
+"""A host's reply to GET /patroni, with this module's two keys. It is empty for a silent host."""
 Cluster = Mapping[str, Status]
 
 
@@ -126,6 +128,22 @@ def standby_problem(name: str, status: Status, primary: Status) -> Problem | Non
     return None
 
 
+def require_one_history(cluster: Cluster) -> None:
+    """Raise Problem if a standby is held. The steps do not fit into a check's line."""
+    holds: dict[str, Hold] = {name: one[HOLD] for name, one in cluster.items() if HOLD in one}
+    if not holds:
+        return
+    # The log decides whether the host can be promoted. A later commit includes the earlier ones.
+    name = max(holds, key=lambda name: (holds[name].commit.time, holds[name].is_in_log))
+    place = "on its disk" if holds[name].is_in_log else "only in its running server"
+    raise Problem(
+        CRITICAL,
+        f"The primary has lost commits. Held standbys: {', '.join(holds)}. {name} has the last"
+        f" commit {place}",
+        f"restart nothing, and choose a history. See {hold.MANUAL}",
+    )
+
+
 def standby_problems(cluster: Cluster) -> dict[str, Problem]:
     primary = find_primary(cluster)
     return {
@@ -158,6 +176,7 @@ def check_standbys(cluster: Cluster) -> str:
 
 def working_hosts(cluster: Cluster, quorum: Collection[str]) -> set[str]:
     """Return the primary, and the standbys that confirm commits and could take over (H2)."""
+    require_one_history(cluster)
     check_primary(cluster)
     primary = find_primary(cluster)
     rows = cluster[primary].get("replication", [])
@@ -216,12 +235,29 @@ def check_successor(cluster: Cluster, quorum: Collection[str], name: str) -> str
     return f"{name} can take over"
 
 
+def find_hold(host: Host, name: str, address: str, status: Status) -> Hold | None:
+    """Another host shows its hold only while its server responds. Its own check always does."""
+    if status.get("role") == "primary" or status.get("replication_state") == "streaming":
+        return None
+    with suppress(Failure, SqlError, OSError):
+        config = patroni.read_config(host)
+        if name == config.name:
+            return hold.read(host)
+        if status.get("state") == "running":
+            with history.connect(host, config, address) as session:
+                ((text,),) = session.query("select pg_read_file(%s, true)", str(host.layout.hold))
+            return hold.parse(text) if text else None
+    return None
+
+
 def ask_all(host: Host, addresses: Mapping[str, str]) -> Cluster:
-    def ask(address: str) -> Status:
-        return patroni.document(host, patroni.api_of(address), "/patroni")
+    def ask(name: str) -> Status:
+        status = patroni.document(host, patroni.api_of(addresses[name]), "/patroni")
+        held = find_hold(host, name, addresses[name], status)
+        return {**status, HOLD: held} if held else status
 
     with ThreadPoolExecutor(max_workers=16) as pool:
-        cluster = dict(zip(addresses, pool.map(ask, addresses.values()), strict=True))
+        cluster = dict(zip(addresses, pool.map(ask, addresses), strict=True))
     with suppress(Problem, Failure):  # Without a primary or etcd, Patroni drops no data either.
         if faulty := [name for name in standby_problems(cluster) if cluster[name]]:
             leader = find_primary(cluster)
@@ -269,6 +305,8 @@ def run_check(host: Host, question: str, names: Sequence[str]) -> str:
     # Patroni's list forgets a dead host, so the names come from the inventory.
     cluster = ask_all(host, {name: f"{name}.keel" for name in names})
     try:
+        if question == "standbys":
+            require_one_history(cluster)  # That is also the reason for a missing primary.
         require_election(host, cluster)
         return check(cluster)
     except Problem as problem:

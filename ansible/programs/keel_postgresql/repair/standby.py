@@ -89,6 +89,9 @@ def end_repair(host: Host) -> None:
 
 def take_step(host: Host, config: Config) -> None:
     """Raises Refusal, Failure, SqlError and OSError."""
+    if host.layout.hold.exists():
+        end_repair(host)
+        return
     replace.delete_old_data(host, config)
     status = patroni.document(host, config.api, "/patroni")
     if works(host, status) and has_returned(host, config, status):

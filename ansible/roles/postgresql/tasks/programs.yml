@@ -6,6 +6,7 @@
       /usr/local/lib/keel-postgresql/version: "{{ _keel_pg_version | string }}"
       /usr/local/lib/keel-postgresql/hosts: "{{ lookup('template', 'hosts.j2') }}"
       /usr/local/lib/keel-postgresql/pg_service.conf: "{{ lookup('file', 'pg_service.conf', rstrip=false) }}"
+      /usr/local/lib/keel-postgresql/await-primary: "{{ lookup('template', 'await-primary.j2') }}"
       /usr/local/lib/keel-postgresql/rewind: "{{ lookup('template', 'rewind.j2') }}"
       /usr/local/lib/keel-postgresql/server: "{{ lookup('template', 'server.j2') }}"
       /usr/local/lib/keel-postgresql/start-patroni: "{{ lookup('template', 'start-patroni.j2') }}"

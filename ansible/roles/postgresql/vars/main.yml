@@ -50,6 +50,7 @@ _keel_pg_settings:
   postgresql:
     use_pg_rewind: true
     parameters:
+      track_commit_timestamp: "on"
       wal_retrieve_retry_interval: 1s
 _keel_pg_all_settings: "{{ _keel_pg_settings | combine(_keel_pg_settings_for_all_hosts) }}"
 # What tasks/settings.yml has found in etcd.

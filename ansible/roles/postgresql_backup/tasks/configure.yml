@@ -57,6 +57,5 @@
       archive_mode: "on"
       archive_command: "{{ _keel_backup_library }}/pgbackrest-push %p {{ _keel_backup_queue_mb }}"
       archive_timeout: "{{ _keel_backup_archive_seconds | int }}"
-    _keel_backup_recovery:
-      restore_command: "{{ _keel_backup_library }}/pgbackrest-fetch %f %p"
+    _keel_backup_restore_command: "{{ _keel_backup_library }}/pgbackrest-fetch %f %p"
   when: _keel_backup_wanted
