@@ -37,6 +37,7 @@ from netns.benches import (
     journal,
     keys,
     paths,
+    power,
     reboot,
     relay,
     replacement,
@@ -80,6 +81,7 @@ class Part(StrEnum):
     REJOIN = "rejoin"
     ROTATION = "rotation"
     REBOOT = "reboot"
+    POWER = "power"
     FAILOVER = "failover"
     POSTGRESQL = "postgresql"
     POSTGRESQL_FAST = "postgresql-fast"
@@ -113,6 +115,7 @@ parts:
   rejoin     recovery after a follower or the leader was disconnected
   rotation   duration of a rotation of etcd's root certificate
   reboot     pause in writes while the leader reboots
+  power      outage after a power cut of all, compared with the previous release and bare etcd
   failover   pause in writes after the leader's death, and idle elections, at a short timeout
   postgresql
              pause in commits, lost commits and demotions when a site of the database dies
@@ -246,6 +249,7 @@ def measure(asked: Wanted) -> Iterator[Row]:
     separate: Mapping[Part, Callable[[Wanted], Iterable[Row]]] = {
         Part.WEIGHT: weighed,
         Part.REBOOT: rebooted,
+        Part.POWER: powered_on,
         Part.FAILOVER: failed_over,
         Part.TRAFFIC: idle_traffic,
         Part.JOURNAL: logged,
@@ -370,6 +374,10 @@ def rebooted(asked: Wanted) -> Iterator[Row]:
             lab.set_link(name, STANDARD)
         describe(lab)
         yield reboot.measure(lab, THREE, asked.rounds, out)
+
+
+def powered_on(asked: Wanted) -> Iterator[Row]:
+    yield power.measure(lambda: BenchLab(f"{_instance()}-power"), THREE, asked.rounds, out)
 
 
 def failed_over(asked: Wanted) -> list[Row]:

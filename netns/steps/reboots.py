@@ -63,14 +63,14 @@ def restore_quorum(lab: Lab, rebooted: Name, survivor: Name) -> float:
     return min(float(at) for at in seen["acknowledged"] if at > booted) - booted
 
 
-def power_cut(lab: Lab, returning: Sequence[Name]) -> float:
+def power_cut(lab: Lab, returning: Sequence[Name], unit: str = "etcd") -> float:
     """Cut the power of all voters, and boot these. Return the time until each etcd serves."""
     lab.kill(*lab.state().members)
     booted = time.time()
     lab.start(*returning)
 
     def serves_since(name: Name) -> float:
-        lines = lab.journal(name, "-u", "etcd", "-o", "short-unix").splitlines()
+        lines = lab.journal(name, "-u", unit, "-o", "short-unix").splitlines()
         times = (float(line.split()[0]) for line in lines if "ready to serve client" in line)
         return min((at for at in times if at > booted), default=0.0)
 
@@ -78,12 +78,12 @@ def power_cut(lab: Lab, returning: Sequence[Name]) -> float:
     return max(map(serves_since, returning)) - booted
 
 
-def write_past_snapshot(lab: Lab, name: Name) -> None:
+def write_past_snapshot(lab: Lab, name: Name, unit: str = "etcd") -> None:
     """After its first snapshot, etcd contacts every member at its start."""
     client = start_client(lab, name)
 
     def has_snapshot() -> bool:
-        return "saved snapshot" in lab.journal(name, "-u", "etcd", "-o", "cat")
+        return "saved snapshot" in lab.journal(name, "-u", unit, "-o", "cat")
 
     lab.wait(has_snapshot, PATIENCE_SECONDS, "etcd's first snapshot")
     client.communicate(timeout=PATIENCE_SECONDS)
