@@ -84,8 +84,8 @@ kill-all: venv ## kill every flow at each of its effects (two hours or more)
 	$(PY) -m pytest -n 2 --dist worksteal -m exhaustive tests/flow
 
 .PHONY: search
-search: venv ## search the states of the database's promotion rule, within the manual's bounds
-	$(PY) -m pytest -sv -m exhaustive tests/database/search
+search: venv ## search the states of etcd's fence, and of the database's promotion rule
+	$(PY) -m pytest -sv -m exhaustive tests/etcd/local/test_fence_search.py tests/database/search
 
 SEEDS ?= 1-300
 

@@ -1,8 +1,8 @@
 """keel-channel.service: answers the other members on the sockets that systemd passes to it.
 
 The service parses untrusted input, so it has few privileges. The worker does the privileged work.
-The same process searches paths to the members (keel.mesh.reach.path_finder), and watches
-etcd's leader (keel.mesh.etcd.local.leader_watch).
+The same process searches paths to the members (keel.mesh.reach.path_finder), watches etcd's leader
+(keel.mesh.etcd.local.leader_watch), and keeps the fence of a start (keel.mesh.etcd.local.fence).
 """
 
 import contextlib
@@ -19,7 +19,7 @@ from keel.entrypoints.composition_root import compose
 from keel.mesh import etcd_hooks
 from keel.mesh.channel import worker_api
 from keel.mesh.etcd import ids as etcd_ids
-from keel.mesh.etcd.local import leader_watch
+from keel.mesh.etcd.local import fence, leader_watch
 from keel.mesh.handlers import dispatch, worker
 from keel.mesh.node import spec_file, store
 from keel.mesh.reach.path_finder import PathFinder
@@ -58,6 +58,8 @@ def run() -> int:
     jobs = (
         ("search for paths to the members", finder.check, CHECK_SECONDS),
         ("watch etcd's leader", leader_watch.LeaderWatch(host).check, leader_watch.CHECK_SECONDS),
+        ("update etcd's fence", partial(fence.refresh, host), fence.REFRESH_SECONDS),
+        ("remove etcd's fence", partial(fence.lift, host), fence.LIFT_SECONDS),
     )
     for job in jobs:
         threading.Thread(target=repeat, args=(serving, *job), name=job[0]).start()

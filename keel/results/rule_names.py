@@ -41,6 +41,7 @@ SIGNER_STATE = "signer-state"
 SNAPSHOT_NOT_VOTER = "snapshot-not-voter"
 SPACE_NO_LEADER = "space-no-leader"
 START_ALONE = "start-alone"
+START_CLONE_CHECK = "start-clone-check"
 TIMEOUT = "timeout"
 TOKEN_DAMAGED = "token-damaged"  # noqa: S105
 TOKEN_EMPTY = "token-empty"  # noqa: S105

@@ -194,6 +194,14 @@ class Process:
         """Whether it accepts the other's certificate."""
         return self.accepts is None or other.issuer() in self.accepts
 
+    @property
+    def is_fenced(self) -> bool:
+        """The channel removes the fence of an etcd that serves, sooner than any test could see."""
+        return self.node.fence is not None and not self.published
+
+    def admits(self, other: Process) -> bool:
+        return not self.is_fenced or other.address in (self.node.fence or ())
+
     def issuer(self) -> bytes:
         """The name of its certificate's root; like etcd, it rereads the file at each handshake."""
         now = os.stat(self.shows)
@@ -563,6 +571,8 @@ class FakeEtcd:
             return one is other
         if one is other:
             return True
+        if not (one.admits(other) and other.admits(one)):
+            return False
         return self._connects(one.node, other) and one.knows(other) and other.knows(one)
 
     def _connects(self, node: FakeNode, process: Process) -> bool:
@@ -601,7 +611,8 @@ class FakeEtcd:
 
         now = self.net.clock.monotonic()
         if not any(each.member == cluster.leader and has_quorum(each) for each in voting):
-            candidates = [process.member for process in voting if has_quorum(process)]
+            # The members inside a fence have a newer log, and refuse their votes.
+            candidates = [one.member for one in voting if has_quorum(one) and not one.is_fenced]
             if cluster.leader and self.election_seconds:
                 cluster.leader, cluster.elects_at = 0, now + self.election_seconds
                 self.net.clock.after(self.election_seconds, self.settle)
@@ -848,6 +859,7 @@ class FakeGateway:
             assert process.cluster.leader == process.member, "etcdserver: not leader"
             if not self._world.stubborn:
                 process.cluster.leader = member_id
+                process.cluster.term += 1
 
     def raise_corruption_alarm(self, member_id: int) -> None:
         with self._change("alarm", f"{member_id:x}") as process:

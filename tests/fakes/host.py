@@ -1,6 +1,7 @@
 """A fake node: a keel.ports.Host in a scratch directory, which can crash and reboot."""
 
 import itertools
+import re
 import shutil
 from collections.abc import Callable
 from functools import partial
@@ -10,6 +11,7 @@ from typing import Literal, NoReturn
 
 from keel.mesh.channel.refusals import plain
 from keel.mesh.handlers import worker
+from keel.mesh.wireguard import peer_fence
 from keel.places.paths import Paths
 from keel.places.unit_names import PASSES_UNIT
 from keel.ports import Channel, Host
@@ -26,6 +28,7 @@ from tests.fakes.disk import RecordingDisk
 from tests.fakes.effects import Crash, Effects
 from tests.fakes.links import FakeLinks
 from tests.fakes.machine import (
+    Call,
     CountedLocks,
     FakeAlerts,
     FakeInstallation,
@@ -100,6 +103,9 @@ class FakeNode:
         self.proc.answers["systemd-run", "--no-block"] = self.units.run_in_background
         self.proc.answers["age",] = age.age
         self.proc.answers["age-keygen",] = partial(age.keygen, self.random)
+        self.proc.answers["nft", "-f"] = self._load_rules
+        self.fence: frozenset[IPv6Address] | None = None
+        """The only addresses with which etcd's peer port exchanges packets, if it is limited."""
         self.overlay = NodeOverlay(self)
         self.open_snapshot: OpenSnapshot = _no_snapshot
         self.open_member: OpenMember = _no_snapshot
@@ -137,6 +143,13 @@ class FakeNode:
             ping_worker=self._ping_worker,
             serve_page=self.page_server.serve,
         )
+
+    def _load_rules(self, call: Call) -> bytes:
+        text = call.stdin.decode()
+        if text.startswith(peer_fence.DELETE_TABLE):
+            listed = re.search(r"ip6 saddr \{ (.*) \} accept", text)
+            self.fence = frozenset(map(IPv6Address, listed[1].split(", "))) if listed else None
+        return b""
 
     def _ping_worker(self) -> None:
         if self.units.unit(PASSES_UNIT).failed:
@@ -197,6 +210,7 @@ class FakeNode:
         self.alive = False
         self.units.power_off()
         self.wireguard.devices.clear()
+        self.fence = None
         shutil.rmtree(self.root / VOLATILE, ignore_errors=True)
 
     def power_on(self) -> None:

@@ -2,6 +2,7 @@
 
 import math
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import timedelta
 from functools import partial
@@ -15,7 +16,7 @@ from keel.mesh import etcd, etcd_hooks
 from keel.mesh.etcd.backup import copies, daily, held_copy
 from keel.mesh.etcd.cluster.quorum_policy import Override
 from keel.mesh.etcd.form import form as etcdform
-from keel.mesh.etcd.local import start_guard
+from keel.mesh.etcd.local import fence as etcd_fence, start_guard
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.handlers import dispatch
 from keel.mesh.invite.token import Token, parse_token
@@ -337,6 +338,14 @@ class World:
             for node in members:
                 self.path_finder(node.name).check()
                 self.net.clock.sleep(CHECK_SECONDS / len(members))
+
+    def keep_fence(self, name: str) -> None:
+        """Do what the node's channel does every few seconds after a start of etcd."""
+        node = self.net.nodes[name]
+        if node.paths.fence.exists():
+            for job in (etcd_fence.refresh, etcd_fence.lift):
+                with suppress(KeelError):  # The channel only logs an error.
+                    self._run(node, lambda node, job=job: job(fence.narrowed(node)))
 
     def path_finder(self, name: str) -> PathFinder:
         if name not in self._finders:

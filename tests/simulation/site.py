@@ -323,6 +323,7 @@ class Site:
         world, node = self.world, self.nodes[machine]
         if node.wireguard.devices and self.node_of(machine):
             world._run(node, lambda node: world.path_finder(node.name).check())
+            world.keep_fence(machine)
 
     def _run_timers(self):
         world = self.world

@@ -34,8 +34,7 @@ class Votes:
         self._unheard = set()
         """The restored machines whose etcd has started while no other member was within reach."""
         self._offered = {}
-        """The newest entry that a responding member had at each machine's last start, in the order
-        of those starts."""
+        """The newest entry that a responding member had at each machine's last start."""
         self.panicking = set()
 
     def watch(self, node):
@@ -49,10 +48,12 @@ class Votes:
     def _start(self, node, start):
         machine, unit = node.name, node.units.unit(ETCD_UNIT)
         self.panicking.discard(machine)
-        unit.failure, unit.output = None, ()
         self._note_start(machine)
         has_started = start()
-        return False if machine in self.panicking else has_started
+        if machine in self.panicking:
+            return False
+        unit.failure, unit.output, unit.restarts = None, (), 0
+        return has_started
 
     def _note_start(self, machine):
         site = self._site
@@ -107,19 +108,32 @@ class Votes:
         writes = self._site.writes
         voters = {one.node.name: one for one in led if writes.votes(one.node.name)}
         disks = {machine: writes.disk_of(machine) for machine in voters}
-        behind = [machine for machine, disk in disks.items() if disk.data != cluster.data]
+        lacking = [machine for machine, disk in disks.items() if disk.data != cluster.data]
+        behind, quorum = self._electorate(lacking, voters)
         culprits = [machine for machine in behind if voters[machine] in forgetful]
-        if not culprits or len(behind) < cluster.quorum():
+        if not culprits:
             return
         excuses = {machine: self._excuse_of(machine, voters) for machine in culprits}
         may_run = [machine for machine in behind if excuses.get(machine, True)]
         excuse = next(filter(None, excuses.values()), None)
-        if len(may_run) < cluster.quorum() or excuse is None:
+        if len(may_run) < quorum or excuse is None:
             raise Fault("an acknowledged write is lost", f"{', '.join(culprits)} has forgotten it")
         if excuse is Excuse.NO_WITNESS:
-            self._require_no_witness(may_run, cluster.quorum(), disks)
+            self._require_no_witness(may_run, quorum, disks)
         newest = max((disks[machine] for machine in behind), key=lambda disk: disk.revision)
         writes.go_back(cluster, newest, excuse)
+
+    def _electorate(self, lacking, voters):
+        """Return the voters that can elect one of `lacking` by themselves, and how many of them
+        it needs. A candidate counts the voters that its own log lists."""
+        for machine in lacking:
+            log, candidate = self._site.writes.logs.get(machine), voters[machine]
+            listed = log[4] if log and candidate.member in log[4] else []
+            asked = (other for other in lacking if voters[other].member in listed)
+            reached = [other for other in asked if self._etcd.reaches(candidate, voters[other])]
+            if len(reached) > len(listed) // 2:
+                return reached, len(listed) // 2 + 1
+        return [], 0
 
     def _excuse_of(self, machine, voters):
         if self._site.clones.has_had_twin(machine):
@@ -131,18 +145,18 @@ class Votes:
         return None if is_hasty else Excuse.NO_WITNESS
 
     def _require_no_witness(self, behind, quorum, disks):
-        """The voter that completes a quorum must wait if it hears of a write that they all lack."""
-        starts = list(self._offered)
-        first = sorted(behind, key=lambda m: starts.index(m) if m in starts else -1)[:quorum]
-        if self._offered.get(first[-1], 0) > max(disks[machine].revision for machine in first):
-            detail = f"{', '.join(first)} have voted, although a responding member had it"
+        """A voter that has heard of a write that they all lack must not vote with them."""
+        newest = max(disks[machine].revision for machine in behind)
+        aware = [machine for machine in behind if self._offered.get(machine, 0) > newest]
+        if len(behind) - len(aware) < quorum:
+            detail = f"{', '.join(aware)} has voted, although a responding member had it"
             raise Fault("an acknowledged write is lost", detail)
 
     def _panic(self, process):
         node, unit = process.node, process.node.units.unit(ETCD_UNIT)
         del self._etcd.processes[node.name]
         self.panicking.add(node.name)
-        unit.active, unit.failed = False, True
+        unit.active, unit.failed, unit.restarts = False, True, 1
         unit.failure = UnitFailure(result="exit-code", invocation_id="panic", seconds_ago=1.0)
         unit.output = (json.dumps({"level": "panic", "msg": PANIC}),)
         self._etcd.start_again(node)

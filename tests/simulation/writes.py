@@ -220,7 +220,8 @@ class Writes:
             self.save_log(machine)
 
     def _stop(self, node, stop):
-        self.save_log(node.name)
+        for machine in list(self._etcd.processes):  # An entry is committed only on a majority.
+            self.save_log(machine)
         stop()
 
     def save_log(self, machine):

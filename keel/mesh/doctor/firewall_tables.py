@@ -15,7 +15,7 @@ from keel.ports.links import Link
 from keel.results.errors import KeelError
 from keel.values.record_types import replace
 
-OWN_TABLES = ("keel", "keel-counters")
+OWN_TABLES = ("keel", "keel-counters", "keel-fence")
 MAX_NUMBER_BYTES = 32
 
 _TABLE = re.compile(r"(?m)^[ \t]*(?:add |create )?table[ \t]+(?:(\w+)[ \t]+)?([\w./-]+)")

@@ -27,8 +27,8 @@ from keel.mesh.etcd.credentials import (
 )
 from keel.mesh.etcd.credentials.refused_clients import RefusedAnswer
 from keel.mesh.etcd.form import measure
-from keel.mesh.etcd.local import data_copy, log_reports, status as local_status
-from keel.mesh.etcd.local.start_order import AskLogEnd
+from keel.mesh.etcd.local import data_copy, status as local_status
+from keel.mesh.etcd.local.log_reports import AskLogEnd
 from keel.mesh.etcd.rotation import kept_connections, member
 from keel.mesh.etcd.signer import catch_up as signer_catch_up, move as signer_move
 from keel.mesh.etcdmsg import Ask, credentialmessages, formmessages, savereceived
@@ -38,7 +38,7 @@ from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import files, reservationfile
 from keel.mesh.etcdstate.signer import serial_in_force, signer_epoch, signer_of
 from keel.mesh.etcdstate.state import State
-from keel.mesh.handlers import call_back
+from keel.mesh.handlers import call_back, log_end
 from keel.mesh.membership.records import (
     ALERT_LOG,
     CALL_BACK,
@@ -112,7 +112,7 @@ def kinds() -> Mapping[str, Handler]:
         member_place.PLACE: Handler(etcdmsg.AskPlace, _queue_position, STARTS_PASS),
         member_place.REPLACE: Handler(etcdmsg.AskReplace, _replace, SLOW),
         LOG: Handler(Ask, _log, SLOW),
-        LOG_END: Handler(AskLogEnd, log_reports.answer),
+        LOG_END: Handler(AskLogEnd, log_end.answer),
         TYPED: Handler(Ask, _typed),
         ALERT_LOG: Handler(Ask, _alert_log),
         HISTORY: Handler(Ask, history.answer),

@@ -7,6 +7,7 @@ Invariants:
   answer never ends that wait, because only a slow member may know a reason for a refusal.
 * Further requests go only to the members that did not let that time pass. So silent members cost
   one timeout together. Only a node that gets no answer at all tries again, for ASK_SECONDS.
+* (Q2) A member whose channel is broken ends that wait if its etcd runs in this node's cluster.
 * (Q1) After a boot or an outage, the node first exchanges rosters, because any member may have the
   record of a reset. If that fails on this node, the other checks are still made.
 * The start is refused if the roster or an answer shows that a reset has replaced this node's
@@ -16,6 +17,7 @@ Invariants:
 """
 
 import contextlib
+import errno
 from collections.abc import Collection, Iterable, Mapping
 from itertools import cycle
 
@@ -31,8 +33,9 @@ from keel.mesh.node import catch_up, net_settings, self_record, spec_file, store
 from keel.mesh.reconcile.repair.retry import run_with_repair
 from keel.mesh.wireguard import silent_peers
 from keel.ports import Deadline, Host
+from keel.ports.parallel import in_parallel
 from keel.results import rule_names
-from keel.results.errors import KeelError, PeerError, Refused
+from keel.results.errors import EtcdError, KeelError, PeerError, Refused
 
 ASK_SECONDS = 60.0
 PAUSE_SECONDS = 2.0
@@ -55,7 +58,13 @@ def ask_members(host: Host, *, patient: bool = True) -> PeerReport:
     state = State(host)
     _refuse_ended(state, answers.values())
     silent = [one.address for one, reply in replies.items() if one.capable and _timed_out(reply)]
-    silent_peers.refuse_connections(host, silent)
+    not_serving = [
+        one.address
+        for one, reply in replies.items()
+        if one.capable
+        and (catch_up.is_catching_up(reply) or (one in answers and not answers[one].etcd))
+    ]
+    silent_peers.refuse_connections(host, state.node.address, silent, not_serving)
     with_leader = [member for member, answer in answers.items() if answer.sees_leader]
     with_leader.sort(key=lambda member: not _leads(answers[member]))  # Its answer often suffices.
     running = [member for member, answer in answers.items() if answer.etcd is not None]
@@ -103,9 +112,35 @@ def _ask_until_answered(host: Host, *, was_away: bool, patient: bool) -> Replies
         replies = _wait_for_catch_up(host, replies, deadline)
         if rpc.bodies(replies):
             return replies
+        if broken := _with_only_etcd(host, replies):
+            # After a boot, only the larger request may have failed.
+            return (
+                _keep_refusals(replies, {**replies, **_probe(host, broken)})
+                if was_away
+                else replies
+            )
         host.console.waiting("Waiting up to a minute for any other member to answer")
         host.clock.sleep(PAUSE_SECONDS)
     return replies
+
+
+def _with_only_etcd(host: Host, replies: Replies) -> list[Member]:
+    """Return the members whose channel has failed, but whose etcd lists this node (Q2)."""
+    data = host.overlay.data_identity()
+
+    def lists_this_node(member: Member) -> bool:
+        try:
+            listed = host.etcd_at(member.address).peer_port_members(timeout_seconds=PROBE_SECONDS)
+        except EtcdError:
+            return False
+        return data is not None and any(one.id == data.member_id for one in listed)
+
+    running = [
+        member
+        for member, reply in replies.items()
+        if member.capable and (_hangs(reply) or _is_closed(reply))
+    ]
+    return [member for member, lists in in_parallel(lists_this_node, running).items() if lists]
 
 
 def _keep_refusals(earlier: Replies, latest: Replies) -> Replies:
@@ -177,6 +212,10 @@ def _timed_out(reply: object) -> bool:
     if not isinstance(reply, PeerError):
         return False
     return reply.reason in rule_names.NO_RESPONSE and not reply.error_number
+
+
+def _is_closed(reply: object) -> bool:
+    return isinstance(reply, PeerError) and reply.error_number == errno.ECONNREFUSED
 
 
 def _hangs(reply: object) -> bool:

@@ -34,7 +34,13 @@ from keel.mesh.etcd.cluster import (
     reset,
 )
 from keel.mesh.etcd.credentials import client_port, run_commands
-from keel.mesh.etcd.local import corruption, disk_age, service as local_etcd, status as local_status
+from keel.mesh.etcd.local import (
+    corruption,
+    disk_age,
+    fence,
+    service as local_etcd,
+    status as local_status,
+)
 from keel.mesh.etcd.rotation import member, signer
 from keel.mesh.etcd.signer import catch_up as signer_catch_up, record as signer_record
 from keel.mesh.etcdstate import files
@@ -229,6 +235,8 @@ def _reconcile_etcd(current: Pass) -> StepResult:
     """The step that configures and starts this node's etcd."""
     host = current.host
     state = current.state
+    fence.refresh(host)
+    fence.lift(host)
     # Query etcd again, because a bootstrap may have started it.
     local = current.local_status = local_status.ask_local(host)
     if local.status is not None and corruption.stop_if_corrupt(host, local.status):

@@ -1,12 +1,16 @@
-"""Keeps a starting etcd from waiting for the members that the start guard has found silent.
+"""Keeps a starting etcd from waiting for members that cannot answer.
 
-Before etcd serves, it compares its data with each member in turn, and waits about six seconds for
-each dead member. No setting shortens that wait. So nftables refuses those connections at once.
+Before etcd serves, it compares its data with each member in turn. It waits about six seconds for a
+dead member. Two members that start together wait 15 s for each other, because neither answers
+before its own comparison has ended. No setting shortens those waits. So nftables refuses such
+connections at once.
 
 Invariants:
-* Only new connections to the peer port of a silent member are refused.
-* Any packet from that member ends the refusal. So a member that runs is still compared.
-* The kernel ends the refusal by a timeout, even if keel is killed.
+* Only new connections to a member's peer port are refused.
+* Any packet from a silent member ends the refusal. So a member that runs is still compared.
+* Of two members that start together, only the one with the lower address refuses, and only until
+  its etcd answers the other one. So the other one still makes the comparison.
+* The kernel ends each refusal by a timeout, even if keel is killed.
 """
 
 from collections.abc import Collection
@@ -24,12 +28,16 @@ DELETE_TABLE = "table ip6 keel\ndelete table ip6 keel\n"  # This works even with
 _RULES = """\
 table ip6 keel {{
   set silent {{
-    type ipv6_addr; flags dynamic, timeout; timeout {seconds}s;
-    elements = {{ {addresses} }}
+    type ipv6_addr; flags dynamic, timeout; timeout {seconds}s; {silent}
+  }}
+  set starting {{
+    type ipv6_addr; flags dynamic, timeout; timeout {seconds}s; {starting}
   }}
   chain outgoing {{
     type filter hook output priority filter - 5; policy accept;
     ip6 daddr @silent tcp dport {port} tcp flags == syn reject with tcp reset
+    ip6 daddr @starting tcp dport {port} tcp flags == syn reject with tcp reset
+    ip6 daddr @starting tcp sport {port} tcp flags & psh == psh delete @starting {{ ip6 daddr }}
   }}
   chain incoming {{
     type filter hook input priority filter - 5; policy accept;
@@ -39,16 +47,31 @@ table ip6 keel {{
 """
 
 
-def rules(silent: Collection[IPv6Address]) -> str:
+def rules(silent: Collection[IPv6Address], starting: Collection[IPv6Address] = ()) -> str:
     """Return the input for `nft -f -`. Pure."""
-    addresses = ", ".join(address.compressed for address in silent)
-    return DELETE_TABLE + _RULES.format(addresses=addresses, port=PEER_PORT, seconds=REFUSE_SECONDS)
+    return DELETE_TABLE + _RULES.format(
+        silent=_elements(silent),
+        starting=_elements(starting),
+        port=PEER_PORT,
+        seconds=REFUSE_SECONDS,
+    )
 
 
-def refuse_connections(host: Host, silent: Collection[IPv6Address]) -> None:
-    if silent:
+def _elements(addresses: Collection[IPv6Address]) -> str:
+    listed = ", ".join(address.compressed for address in addresses)
+    return listed and f"elements = {{ {listed} }}"
+
+
+def refuse_connections(
+    host: Host,
+    own: IPv6Address,
+    silent: Collection[IPv6Address],
+    not_serving: Collection[IPv6Address],
+) -> None:
+    starting = [address for address in not_serving if address > own]
+    if silent or starting:
         with suppress(KeelError):  # Without the rules, etcd only starts later.
-            host.proc.run(("nft", "-f", "-"), stdin=rules(silent).encode())
+            host.proc.run(("nft", "-f", "-"), stdin=rules(silent, starting).encode())
 
 
 def delete_table(host: Host) -> None:

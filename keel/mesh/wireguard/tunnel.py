@@ -41,7 +41,7 @@ from keel.mesh.node import etcd_proxy, net_settings, pending_change, self_record
 from keel.mesh.node.store import Node
 from keel.mesh.reach import relay_addresses, renumbering, spare_port
 from keel.mesh.reach.endpoints import direct_endpoints, published_endpoints
-from keel.mesh.wireguard import access_rules, firewall, silent_peers, wgconf
+from keel.mesh.wireguard import access_rules, firewall, peer_fence, silent_peers, wgconf
 from keel.ports import CHANNEL_PORT, Host, WgDevice, WgPeer
 from keel.results.errors import KeelError, ProcFailed
 from keel.results.outcome import Plan
@@ -65,6 +65,7 @@ def bring_up(host: Host, spec: Spec, node: Node, invites: Invites | None = None)
 
     The caller holds the lock.
     """
+    peer_fence.reload(host, node)
     spec = net_settings.in_force(host, spec)
     invites = load_invites(host) if invites is None else invites
     if net_settings.load(host) is None:
@@ -161,6 +162,7 @@ def _note_cannot_relay(host: Host, cause: str) -> None:
 def remove_firewall(host: Host) -> None:
     spare_port.delete_table(host)
     silent_peers.delete_table(host)
+    peer_fence.delete_table(host)
     # This fails on a kernel that does not support the relay's table.
     host.proc.run(("nft", "-f", "-"), stdin=firewall.DELETE_RELAY_TABLE.encode(), check=False)
     host.proc.run(("nft", "-f", "-"), stdin=firewall.DELETE_TABLE.encode())

@@ -28,6 +28,7 @@ from tests.flow.etcd.local.test_data_copy import copy_database, hold_start, star
 from tests.flow.etcd.quota_kit import MB, apply, running, with_large_quota, write
 from tests.flow.etcd.timeout_kit import time_out
 from tests.flow.growing import off, three_voters
+from tests.flow.monitoring.warning_causes_kit import hint_of
 from tests.raises import raises
 
 
@@ -53,7 +54,7 @@ def test_the_roster_has_the_quotas_that_etcd_does_not_report(smaller, used_mb):
     time_out(smaller, "c", "quota", at="ab")
     smaller.boot("c")
     assert "c" not in smaller.etcd.processes
-    assert "512" in quota.wait_before_start(smaller.host("c")).remedy
+    assert "512" in hint_of(smaller, "c", "etcd-down")
 
 
 def test_a_file_above_the_quota_outweighs_an_outdated_roster(three):

@@ -5,13 +5,10 @@ import re
 import pytest
 
 from keel.cli.status import collect_status
-from keel.mesh.etcd.local.plan import NO_REPLY
 from keel.mesh.monitoring.alerting import alert_watch
 from keel.mesh.monitoring.observing import liveness_file
 from keel.mesh.reach import address_book
 from keel.mesh.reach.tolerance import LastPath
-from keel.places.unit_names import ETCD_UNIT
-from keel.ports.units import UnitFailure
 from keel.values.record_types import replace
 from tests.flow.arranged import arranged, given
 from tests.flow.commands import typed
@@ -111,9 +108,6 @@ def test_the_step_is_the_same_after_a_reboot(world):
     lose(world, "a")
     world.off("c")
     world.boot("c")
-    unit = world.net.nodes["c"].units.unit(ETCD_UNIT)  # The start guard waits for another member.
-    unit.failure = UnitFailure(invocation_id="refused", result="exit-code", seconds_ago=1.0)
-    unit.output = (f"keel: error: {NO_REPLY}",)
     world.find_paths(seconds=60)
     assert states(world, "c") == {"a": "down", "b": "unreachable", "d": "unreachable"}
     assert proposed(world, "c") == {REPLACE_A}

@@ -30,6 +30,7 @@ from keel.mesh.etcd.ids import cluster_token
 from keel.mesh.etcd.local import (
     data_identity,
     disk_age,
+    fence,
     service as local_etcd,
     status as local_status,
 )
@@ -261,9 +262,10 @@ def inspect_own_data(host: Host) -> LogAnswer:
         raise Refused(rule_names.RESET_NO_DATA, why, data_identity.REPLACED)
     log = salvage.inspect_data(host)
     # No voter has the ID 0. So the log of a restored disk is compared, but counts for no voter.
+    # Nor does a log behind a fence, which may wait for a member that is lost.
     has_old_state = etcdstate.is_behind(files.load_cluster(host), files.load_marker(host))
     is_restored = has_old_state or disk_age.is_restored(host, store.require(host))
-    return replace(log, member=0) if is_restored else log
+    return replace(log, member=0) if is_restored or fence.witnesses(host) else log
 
 
 def has_log(host: Host) -> bool:

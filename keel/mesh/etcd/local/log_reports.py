@@ -1,279 +1,180 @@
-"""Asks the members how far their logs go before etcd starts, and answers that question.
+"""Asks the members how far their logs go, and reads this node's log for the same question.
 
-keel.mesh.etcd.local.start_order has the rule that these reports serve.
+keel.mesh.etcd.local.fence_policy has the rule that these reports serve.
 
 Invariants:
-* (R1) A commit index is read before the logs that are compared with it. Otherwise the writes in
-  between would look like entries that a voter lacks.
-* A member reports from its disk unless its etcd has a leader. So a member is a witness while it
-  boots, and while its etcd is stopped.
-* The guard asks after all of its other checks. So the witness queues no voter that cannot start.
-* (R2) A member that has just responded may be the only witness. A request to such a member is
-  repeated after a timeout. If the member cannot answer at all, its etcd is asked instead.
-* (R3) The voter that asks may just have delivered the proof that this disk was restored. If etcd
+* A member reports from its disk. So it is a witness while it boots, and while its etcd is stopped.
+* (R1) A member that has just responded may be the only witness. Before a start, a request to such
+  a member is repeated after a timeout, unless the member's etcd answers in its place.
+* (R2) The voter that asks may just have delivered the proof that this disk was restored. If etcd
   still waits for its first quorum, it is stopped before the answer. So the two never vote.
 """
 
-import threading
-from collections.abc import Collection, Iterator, Mapping
-from contextlib import suppress
+from collections.abc import Collection
+from functools import partial
 
 from msgspec import Struct
 
 from keel.formats import codec
-from keel.mesh.channel import rpc
-from keel.mesh.channel.handler_types import Request
+from keel.mesh.channel import rpc, silence
 from keel.mesh.channel.worker_api import MAX_ANSWER_BYTES, WorkerRequest
-from keel.mesh.etcd.local import disk_age, start_order, status as local_status, witness_memory
-from keel.mesh.etcd.local.start_order import AskLogEnd, Gap, LogReport, Turn
+from keel.mesh.etcd.local import disk_age, status as local_status
+from keel.mesh.etcd.local.fence_policy import UNLIMITED, Entry, Log
 from keel.mesh.etcdmsg import PROBE_SECONDS
-from keel.mesh.etcdstate.learnerlog import EtcdHealth
-from keel.mesh.membership.majority import is_majority
 from keel.mesh.membership.members import Member, list_names
 from keel.mesh.membership.records import LOG_END
 from keel.mesh.node import store
 from keel.places.unit_names import ETCD_UNIT
 from keel.ports import Host, attempts
-from keel.ports.etcd import EtcdApi
 from keel.ports.local_etcd import DataProgress
 from keel.ports.parallel import in_parallel
 from keel.results import rule_names
-from keel.results.errors import EtcdError, KeelError, PeerError, Refused
+from keel.results.errors import EtcdError, PeerError
 from keel.values.record_types import replace
 from keel.values.types import EtcdMemberId, SigningKey
 
 ASK_SECONDS = 60.0  # A slow machine must first start its worker.
-MAX_QUEUED = 64  # A member that is replaced returns with another ID.
-
-Responding = Mapping[Member, EtcdHealth | None]
-"""The members that can run etcd and were not silent, with the status that each has reported."""
-
-_QUEUE_LOCK = threading.Lock()  # The channel serves each request in a thread.
 
 
-class Queue(Struct, frozen=True, kw_only=True):
-    """The voters that have asked this node, the earliest first."""
+class AskLogEnd(Struct, frozen=True, kw_only=True):
+    """The sender starts etcd with a log that ends at `end`."""
 
-    turns: tuple[Turn, ...] = ()
+    member_id: EtcdMemberId
+    end: int
+    end_term: int | None = None
 
-
-def refuse_out_of_turn(
-    host: Host, data: DataProgress, responding: Responding, hanging: Collection[Member]
-) -> None:
-    """Raise Refused if this voter could complete a quorum that lacks a committed entry."""
-    asked = [member for member in responding if member.speaks(LOG_END)]
-    responding = {**dict.fromkeys(hanging), **responding}
-    if _proves_no_gap(data, responding.values()):
-        return
-    own = AskLogEnd(member_id=EtcdMemberId(data.member_id), end=data.end, end_term=data.end_term)
-    reports = _collect(host, _ask_members(host, own, asked), responding)
-    by_id = {report.member_id: report for report in reports.values()}
-    by_id[own.member_id] = _own_report(host, own)
-    for key, witness in _witnesses(host, data, reports, by_id.values()):
-        if earlier := start_order.find_earlier(own, witness, by_id):
-            names = list_names(one for one in reports if reports[one].member_id in earlier)
-            raise _out_of_turn(store.require(host).name_of(key), names or "another voter")
+    def __post_init__(self) -> None:
+        if not (0 <= self.member_id < 2**64 and 0 <= self.end < 2**64):
+            raise ValueError("etcd's IDs and indexes must be unsigned 64-bit numbers")
 
 
-def _proves_no_gap(data: DataProgress, healths: Collection[EtcdHealth | None]) -> bool:
-    """Whether the probes show that this voter, or most voters, have every committed entry."""
-    serving = [one for one in healths if one and one.leader]
-    if not serving or len(serving) < len(healths):
-        return False
-    commit = max(one.commit for one in serving)
-    complete = [one for one in serving if one.commit == commit and not one.learner]
-    voters = {*data.voters, *(one.member_id for one in serving if not one.learner)}
-    return commit <= data.applied or is_majority(len(complete), of=len(voters))
+class Witness(Struct, frozen=True, kw_only=True):
+    """What another member has reported."""
+
+    key: SigningKey
+    commit: int
+    applied: int
+    applied_term: int
+    voters: tuple[EtcdMemberId, ...]
 
 
-def _witnesses(
-    host: Host,
-    data: DataProgress,
-    reports: Mapping[Member, LogReport],
-    with_own: Collection[LogReport],
-) -> Iterator[tuple[SigningKey, LogReport]]:
-    """Yield the responding witness, and then the silent ones that have had later entries."""
-    commit = 0
-    # A member that lists other voters may have the data of a cluster from before a reset.
-    if related := [
-        m for m, one in reports.items() if data.member_id in one.voters or not one.voters
-    ]:
-        member = max(related, key=lambda member: (reports[member].commit, member.address))
-        newest = reports[member]
-        if not newest.voters:
-            is_asked = any(one.earlier for one in with_own)
-            newest = _in_place_of_queue(host, member, reports, is_asked=is_asked)
-        if start_order.useful_end(data.end, data.end_term, newest) < newest.commit:
-            witness_memory.save(host, member.key, newest)
-        commit = newest.commit
-        yield member.key, newest
-    responding = {member.key for member in reports} | {store.require(host).key}
-    for told in filter(None, (one.witness for one in with_own)):
-        is_of_this_cluster = set(told.voters) == set(data.voters)
-        if is_of_this_cluster and told.commit > commit and told.key not in responding:
-            yield told.key, told.as_report()
+class Gap(Struct, frozen=True, kw_only=True):
+    """A voter's log ended at `end` when the entries up to `commit` were committed."""
+
+    member_id: EtcdMemberId
+    end: int
+    commit: int
+    end_term: int | None = None
 
 
-def _own_report(host: Host, own: AskLogEnd) -> LogReport:
-    turns = start_order.current(_load_queue(host), host.clock.monotonic())
-    return LogReport(
-        member_id=own.member_id,
-        end=own.end,
-        end_term=own.end_term,
-        earlier=tuple(turn.gap for turn in turns),
-        witness=witness_memory.load(host),
-    )
+class LogReport(Struct, frozen=True, kw_only=True):
+    """How far a member's log goes. A member without data has the ID 0."""
+
+    member_id: EtcdMemberId = EtcdMemberId(0)
+    commit: int = 0  # The entries up to this one are committed.
+    end: int | None = None  # None on a leader
+    end_term: int | None = None
+    applied: int = 0  # the last entry in the database
+    applied_term: int = 0  # 0 if it is not known
+    voters: tuple[EtcdMemberId, ...] = ()
+    witness: Witness | None = None
+    # Only the previous release reads the other fields.
+    is_running: bool = False
+    is_restored: bool = False
+    earlier: tuple[Gap, ...] = ()
+    later: tuple[EtcdMemberId, ...] = ()
 
 
-def _load_queue(host: Host) -> tuple[Turn, ...]:
-    return (store.load_optional(host, Queue, host.paths.start_queue) or Queue()).turns
-
-
-def _out_of_turn(witness: str, earlier: str) -> Refused:
-    return Refused(
-        "start-behind",
-        f"cannot start etcd yet: most voters lack writes that {witness} has, as after a"
-        f" restore. This node waits until {earlier} has these writes again",
-        f"etcd starts automatically once etcd runs on {witness} and {earlier}. If that takes more"
-        f" than a few minutes, run `keel mesh status` there. If etcd cannot run on {earlier},"
-        f" switch that machine off. Keep {witness} running",
-    )
-
-
-def _collect(
-    host: Host, answers: Mapping[Member, LogReport], responding: Responding
-) -> dict[Member, LogReport]:
-    """Return the reports of the members that have data."""
-    missing = [member for member in responding if member not in answers]
-    from_etcd = in_parallel(lambda one: _ask_etcd(host, one, responding[one]), missing)
-    reports = {}
-    for member, health in responding.items():
-        report = answers.get(member) or from_etcd[member]
-        if report.member_id:
-            # The commit index of the probe was read before all logs (R1).
-            reports[member] = replace(report, commit=health.commit) if health else report
-    return reports
-
-
-def _ask_members(
-    host: Host, own: AskLogEnd, members: Collection[Member]
-) -> dict[Member, LogReport]:
-    answers: dict[Member, LogReport] = {}
+def collect_before_start(
+    host: Host, data: DataProgress, responding: Collection[Member], hanging: Collection[Member]
+) -> dict[SigningKey, Log]:
+    """Return the logs of the members that run (R1). A channel that hangs is not asked again."""
+    logs = _ask_etcds(host, data.cluster_id, hanging)
     for _ in attempts(host.clock, ASK_SECONDS, pause=1.0):
-        requests = dict.fromkeys(members, own)
-        replies = rpc.call_all(host, store.require(host), requests, LOG_END, LogReport)
-        answers |= rpc.bodies(replies)
-        members = [member for member, reply in replies.items() if _may_answer_later(reply)]
-        if not members:
+        found, responding = collect(host, _as_report(data), data.cluster_id, responding)
+        logs |= found
+        if not responding:
             break
-        host.console.waiting(f"Waiting for the log of {list_names(members)}")
-    return answers
+        host.console.waiting(f"Waiting for the log of {list_names(responding)}")
+    return logs
 
 
-def _may_answer_later(reply: object) -> bool:
-    """A refused connection has an error number (R2)."""
+def collect(
+    host: Host, own: LogReport, cluster_id: int, members: Collection[Member]
+) -> tuple[dict[SigningKey, Log], list[Member]]:
+    """Return the logs of the members that respond, and the members that may respond later."""
+    request = AskLogEnd(member_id=own.member_id, end=own.end or 0, end_term=own.end_term)
+    requests, node = dict.fromkeys(members, request), store.require(host)
+    replies = rpc.call_all(host, node, requests, LOG_END, LogReport, timeout_seconds=PROBE_SECONDS)
+    logs = {member.key: _as_log(report, own) for member, report in rpc.bodies(replies).items()}
+    logs |= _ask_etcds(host, cluster_id, [one for one in members if one.key not in logs])
+    return logs, [one for one in members if one.key not in logs and _is_slow(replies[one])]
+
+
+def _is_slow(reply: object) -> bool:
+    """A refused connection has an error number."""
     if not isinstance(reply, PeerError) or reply.error_number:
         return False
     return reply.reason in (*rule_names.NO_RESPONSE, rule_names.CHANNEL_BUSY)
 
 
-def _ask_etcd(host: Host, member: Member, health: EtcdHealth | None) -> LogReport:
-    """Describe a member of the previous release, or one whose channel refuses or hangs."""
-    if health is not None:
-        return LogReport(member_id=health.member_id, commit=health.commit, is_running=True)
+def _as_log(report: LogReport, own: LogReport) -> Log:
+    """A reset gives every member a new ID, so the data of an earlier cluster shares none."""
+    if {own.member_id, *own.voters}.isdisjoint({report.member_id, *report.voters}):
+        return Log()
+    told = report.witness
+    return Log(
+        end=Entry(index=UNLIMITED if report.end is None else report.end, term=report.end_term),
+        committed=_committed(report),
+        passed_on=(told.key, _committed(told)) if told else None,
+    )
+
+
+def _committed(report: LogReport | Witness) -> Entry:
+    """etcd writes its database every second, so the term of its last entry is that of `commit`."""
+    return Entry(index=report.commit, term=report.applied_term or None)
+
+
+def _ask_etcds(host: Host, cluster_id: int, members: Collection[Member]) -> dict[SigningKey, Log]:
+    running = [member for member in members if not silence.was_silent(host, member.address)]
+    logs = in_parallel(partial(_ask_etcd, host, cluster_id), running)
+    return {member.key: log for member, log in logs.items() if log}
+
+
+def _ask_etcd(host: Host, cluster_id: int, member: Member) -> Log | None:
     try:
         status = host.etcd_at(member.address).status(timeout_seconds=PROBE_SECONDS)
     except EtcdError:
-        return LogReport()
-    member_id = EtcdMemberId(status.member_id)
-    return LogReport(member_id=member_id, commit=status.raft_index, is_running=True)
+        return None
+    if status.cluster_id != cluster_id:
+        return Log()
+    committed = Entry(index=status.raft_index)
+    if status.leader == status.member_id:
+        return Log(end=Entry(index=UNLIMITED, term=status.raft_term), committed=committed)
+    return Log(end=committed, committed=committed)
 
 
-def _in_place_of_queue(
-    host: Host, witness: Member, reports: Mapping[Member, LogReport], *, is_asked: bool
-) -> LogReport:
-    """Complete the report of a witness that keeps no queue. The lower address goes first.
-
-    `is_asked` says that another member's queue has a voter, which may be silent now.
-    """
-    newest, me = reports[witness], store.require(host).address
-    behind = {
-        member: Gap(member_id=report.member_id, end=report.end, commit=newest.commit)
-        for member, report in reports.items()
-        if report.end is not None and report.end < newest.commit
-    }
-    if behind or is_asked:
-        with suppress(EtcdError):
-            newest = replace(newest, voters=_voters(host.etcd_at(witness.address)))
-    return replace(
-        newest,
-        earlier=tuple(gap for one, gap in behind.items() if one.address < me),
-        later=tuple(gap.member_id for one, gap in behind.items() if one.address > me),
-    )
-
-
-def answer(request: Request) -> LogReport:
-    """Report this node's log, and queue the sender."""
-    host, asked = request.host, request.body
-    report = _report_own(host, request)
-    end = start_order.useful_end(asked.end, asked.end_term, report)
-    gap = Gap(member_id=asked.member_id, end=end, commit=report.commit, end_term=asked.end_term)
-    with _QUEUE_LOCK:
-        new = Turn(gap=gap, asked_at=host.clock.monotonic())
-        turns = start_order.queued(_load_queue(host), new)[-MAX_QUEUED:]
-        store.save_optional(host, host.paths.start_queue, Queue(turns=turns))
-    gaps = tuple(turn.gap for turn in turns)
-    place = gaps.index(gap)
-    later = tuple(one.member_id for one in gaps[place + 1 :])
-    return replace(report, earlier=gaps[:place], later=later, witness=witness_memory.load(host))
-
-
-def _report_own(host: Host, request: Request) -> LogReport:
-    status = local_status.status(host)
-    if status is None:
-        return _ask_worker(host)
-    serving = LogReport(
-        member_id=EtcdMemberId(status.member_id),
-        commit=status.raft_index,
-        # A new leader has every committed entry, although its commit index may not show that yet.
-        end=status.raft_index if status.leader not in (0, status.member_id) else None,
-        voters=_voters(host.etcd_at(request.node.address)),
-        is_running=True,
-    )
-    if not status.leader:  # Without a leader, the log may go beyond the commit index for good.
-        with suppress(KeelError):
-            disk = _ask_worker(host)
-            return replace(
-                serving,
-                end=max(disk.end or 0, serving.commit),
-                end_term=disk.end_term,
-                applied=disk.applied,
-                applied_term=disk.applied_term,
-            )
-    return serving
-
-
-def _ask_worker(host: Host) -> LogReport:
+def ask_worker(host: Host) -> LogReport:
+    """The channel cannot read etcd's data."""
     return codec.loads(LogReport, host.worker(WorkerRequest.LOG_END), max_bytes=MAX_ANSWER_BYTES)
 
 
-def _voters(etcd: EtcdApi) -> tuple[EtcdMemberId, ...]:
-    listed = etcd.peer_port_members(timeout_seconds=PROBE_SECONDS)
-    return tuple(EtcdMemberId(member.id) for member in listed if not member.learner)
-
-
 def report_from_disk(host: Host) -> LogReport:
-    """The worker's part of the answer, because the channel cannot read etcd's data."""
+    """The worker's part."""
     data = host.overlay.data_progress()
     if data is None:
         return LogReport()
     is_running = bool(host.units.state(ETCD_UNIT).main_pid)
     is_restored = disk_age.is_restored(host, store.load(host))
     if is_restored and is_running and _waits_for_quorum(host):
-        # The voter that asks must not find this etcd running (R3).
+        # The voter that asks must not find this etcd running (R2).
         host.console.say("etcd: stopping etcd, because this disk was restored")
         host.units.stop(ETCD_UNIT)
         is_running = False
+    return replace(_as_report(data), is_running=is_running, is_restored=is_restored)
+
+
+def _as_report(data: DataProgress) -> LogReport:
     return LogReport(
         member_id=EtcdMemberId(data.member_id),
         commit=data.applied,
@@ -282,8 +183,6 @@ def report_from_disk(host: Host) -> LogReport:
         applied=data.applied,
         applied_term=data.term,
         voters=tuple(map(EtcdMemberId, data.voters)),
-        is_running=is_running,
-        is_restored=is_restored,
     )
 
 

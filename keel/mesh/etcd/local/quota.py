@@ -26,7 +26,6 @@ from keel.ports import Host
 from keel.ports.etcd import EtcdStatus
 from keel.ports.local_etcd import DataState
 from keel.results.errors import EtcdError, Refused
-from keel.results.outcome import Waiting
 from keel.values.record_types import StateRecord
 
 TOO_SMALL = "quota-too-small"
@@ -253,16 +252,4 @@ def _size_unknown(quota_mb: int) -> Refused:
         "try again in a minute; systemd retries a failed start automatically. If the leader stays"
         f" unreachable, raise this node's etcd.quota_mb from {quota_mb} to the other members' value"
         " in /etc/keel/spec.yaml, and run `keel spec apply`",
-    )
-
-
-def wait_before_start(host: Host) -> Waiting | None:
-    """Return the start guard's refusal, unless a larger quota has been installed since."""
-    outgrown = store.load_optional(host, Outgrown, host.paths.etcd_outgrown)
-    if outgrown is None or (unit_quota.installed(host) or 0) > outgrown.quota_mb:
-        return None
-    refusal = outgrown.refusal()
-    why = refusal.summary().removeprefix("cannot start etcd: ")
-    return Waiting(
-        what="the start of etcd", waiting_for="the operator", why=why, remedy=refusal.remedy()
     )

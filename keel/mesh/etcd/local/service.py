@@ -9,11 +9,12 @@ from keel.mesh.etcd.local import (
     corruption,
     data_copy,
     failure,
+    fence,
     ipv4_loopback,
-    machine_check,
     plan as local_plan,
     quota,
     start_guard,
+    start_verdict,
     status as local_status,
     unit_settings,
 )
@@ -72,6 +73,7 @@ def plan(state: State, own: LocalStatus | None = None, unit: UnitState | None = 
     is_formed = cluster.stage is Stage.FORMED
     drop_in = _drop_in(state, own.status, unit)
     copy = data_copy.incoming(host, node, unit)
+    failing = failure.why_failing(host, unit, has_served=is_formed) if is_down else None
     view = MemberView(
         address=node.address,
         capable=self_record.is_capable(host, spec),
@@ -87,15 +89,15 @@ def plan(state: State, own: LocalStatus | None = None, unit: UnitState | None = 
         data=data,
         marker=files.load_marker(host),
         identity=host.overlay.data_identity() if is_down else None,
-        clone_check=machine_check.wait_before_start(host, node) if is_down else None,
-        outgrown=quota.wait_before_start(host) if is_down else None,
+        refusal=_refusal(host, unit, is_lasting=is_formed or bool(failing)) if is_down else None,
+        witnesses=fence.witnesses(host) if is_down else "",
         files_current=all(host.overlay.laid(name) == raw for name, raw in wanted.items()),
         drop_in_current=host.files.read(host.paths.etcd_drop_in) == drop_in,
         unit=local_plan.Unit(
             active=unit.active in ("active", "activating", "reloading"),
             enabled=unit.enabled == "enabled",
             ours=is_installed(host),
-            failure=failure.why_failing(host, unit, has_served=is_formed) if is_down else None,
+            failure=failing,
             checking=unit.sub == "start-pre",
             masked=unit.enabled in ("masked", "masked-runtime"),
             guarded=start_guard.was_guarded(host, unit),
@@ -111,6 +113,19 @@ def plan(state: State, own: LocalStatus | None = None, unit: UnitState | None = 
         names={member.address: member.display for member in node.view.members},
     )
     return local_plan.decide(view, host.clock.now())
+
+
+def _refusal(host: Host, unit: UnitState, *, is_lasting: bool) -> Waiting | None:
+    """A first start may be refused a few times, until the other members are ready for it."""
+    verdict = start_verdict.load(host, unit)
+    if verdict is None or not (is_lasting or verdict.only_waits):
+        return None
+    return Waiting(
+        what=local_plan.REFUSED_START,
+        waiting_for="the start guard" if verdict.only_waits else local_plan.OPERATOR,
+        why=verdict.text.removeprefix("cannot start etcd: "),
+        remedy=verdict.remedy,
+    )
 
 
 def _has_current_leaves(state: State) -> bool:

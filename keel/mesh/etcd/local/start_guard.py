@@ -15,7 +15,7 @@ Invariants:
 * (S2) Only a start adapts etcd.env to the installed series of etcd. So the file always fits the
   program that reads it, and the installation of a package makes no restart due.
 * etcd does not start with a quota that would stop the cluster (keel.mesh.etcd.local.quota).
-* etcd does not complete a quorum that lacks a committed entry (keel.mesh.etcd.local.start_order).
+* etcd does not complete a quorum that lacks a committed entry (keel.mesh.etcd.local.fence).
 * etcd does not start with writes that its cluster has lost (keel.mesh.etcd.local.fork_check).
 * Only the first query goes to all members. So a start waits for one timeout, however many members
   are silent.
@@ -39,13 +39,17 @@ from keel.mesh.etcd.ids import CLIENT_PORT
 from keel.mesh.etcd.local import (
     database_link,
     disk_age,
+    fence,
     fork_check,
     log_reports,
     machine_check,
+    new_leader,
     quota,
+    start_verdict,
     status as local_status,
     unit_settings,
 )
+from keel.mesh.etcd.local.fence_policy import Log
 from keel.mesh.etcd.local.in_use import Loaded, loaded_settings
 from keel.mesh.etcd.local.start_policy import Allowed, StartView, judge_start
 from keel.mesh.etcdconf import ENV_FILE, EtcdSettings, address_of_env
@@ -54,6 +58,7 @@ from keel.mesh.etcdmsg import ClusterRecord, savereceived, verifygrants
 from keel.mesh.etcdpki import Credential, bundle, chain, encode_credential
 from keel.mesh.etcdpki.profile import CertificateKind
 from keel.mesh.etcdstate import Cluster, RecordState, Stage, files, matches
+from keel.mesh.etcdstate.learnerlog import EtcdHealth
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import Member
 from keel.mesh.node import store, unit_quota
@@ -73,7 +78,7 @@ from keel.results.errors import (
 from keel.spec import etcd_overrides
 from keel.spec.model import Etcd, Switch
 from keel.values.record_types import replace
-from keel.values.types import Secret
+from keel.values.types import Secret, SigningKey
 
 ADDRESS_SECONDS = 60.0  # At a boot, the mesh address may appear after etcd's unit has started.
 AWAITED_SECONDS = 20.0
@@ -88,7 +93,8 @@ class PeerReport(Struct, frozen=True, kw_only=True):
     is_cut_off: bool = False  # no member has answered; a refusal is no answer
     may_serve: tuple[IPv6Address, ...] = ()  # the members whose etcd may run; the likeliest first
     with_leader: tuple[IPv6Address, ...] = ()  # the leader first
-    responding: log_reports.Responding = field(default_factory=dict)
+    responding: Mapping[Member, EtcdHealth | None] = field(default_factory=dict)
+    """The members that can run etcd and were not silent, with the status that each has reported."""
     hanging: tuple[Member, ...] = ()  # the machines that run, although their channel sends nothing
     silent: tuple[IPv6Address, ...] = ()  # the members that can run etcd, if none of them replied
 
@@ -116,10 +122,17 @@ def guard(
 
     `invocation` is systemd's ID of this run of the unit, and `environment` is etcd's environment.
     """
+    with start_verdict.publishing(host):
+        return _prepare(host, peers, invocation, environment or {})
+
+
+def _prepare(
+    host: Host, peers: PeerChecks, invocation: str, environment: Mapping[str, str]
+) -> Allowed:
     view = _observe(host)
     env = host.overlay.laid(ENV_FILE)
     unit = host.units.state(ETCD_UNIT)
-    foreign = etcd_overrides.find_change(unit.runs, environment or {}, env.reveal() if env else b"")
+    foreign = etcd_overrides.find_change(unit.runs, environment, env.reveal() if env else b"")
     view = replace(view, foreign=foreign)
     refused_anyway = view.cluster.stage is Stage.IDLE or foreign is not None
     if not refused_anyway:
@@ -133,23 +146,30 @@ def guard(
     else:
         view = _ask_about_cluster(host, view, peers)
     allowed = judge_start(view, host.clock.now())
-    next_quota = _next_quota(host, environment or {})
-    check_quota = partial(quota.refuse_start, host, next_quota, view.may_serve)
-    if (report.responding or report.hanging) and (data := host.overlay.data_progress()):
-        # Both checks take several round trips, so they run at the same time.
+    is_running = bool(unit.main_pid)
+    data = host.overlay.data_progress()
+    logs: dict[SigningKey, Log] = {}
+    check_quota = partial(quota.refuse_start, host, _next_quota(host, environment), view.may_serve)
+    if data and (report.responding or report.hanging):
+        # Each check takes several round trips, so they run at the same time.
+        def check_rest() -> None:
+            check_quota()
+            logs.update(
+                log_reports.collect_before_start(host, data, report.responding, report.hanging)
+            )
+
         check_fork = partial(fork_check.check_start, host, data)
-        (needs_copy,) = in_parallel(
-            check_fork, [report.with_leader], meanwhile=check_quota
-        ).values()
-        allowed = replace(allowed, needs_copy=needs_copy and not unit.main_pid)
-        log_reports.refuse_out_of_turn(host, data, report.responding, report.hanging)
+        (needs_copy,) = in_parallel(check_fork, [report.with_leader], meanwhile=check_rest).values()
+        allowed = replace(allowed, needs_copy=needs_copy and not is_running)
     else:
         check_quota()
+    if not is_running:
+        fence.before_start(host, data, logs)
+        new_leader.move_if_needed(host, unit, report.responding)
     if allowed.marker is not None:
         host.files.make_dir(host.paths.etcd_marker.parent, mode=0o700, owner="etcd")
         host.save(host.paths.etcd_marker, allowed.marker)
     is_empty = view.data is not DataState.PRESENT  # with data, etcd ignores the initial state
-    is_running = bool(unit.main_pid)
     options = installed_options(host) if is_running else _options_for_start(host)
     initial = allowed.state if is_empty else None
     # Only a start adapts etcd.env to the installed series.
@@ -344,8 +364,9 @@ def _ask_about_data(host: Host, view: StartView, peers: PeerChecks) -> tuple[Sta
     report = peers.report(patient=not (alone or view.restored))
     view = _with_roster(host, view, report)  # Records may have arrived.
     is_unheard = bool(report.silent) and not (view.restored or alone or _is_only_voter(host))
-    # A member's etcd may run although its channel does not.
-    is_unheard = is_unheard and not peers.leaders(report.silent)
+    # A member's etcd may run although its channel does not. The dead members are asked last.
+    running = [member.address for member in (*report.responding, *report.hanging)]
+    is_unheard = is_unheard and not (peers.leaders(running) or peers.leaders(report.silent))
     return replace(view, may_serve=report.may_serve, unheard=is_unheard), report
 
 

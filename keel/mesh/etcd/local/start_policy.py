@@ -19,7 +19,7 @@ Invariants:
 * etcd does not start with harmful changes to its unit, without its mesh address, or with an invalid
   member certificate. An outdated revocation list does not prevent a start.
 
-The operator reads a refusal in etcd's journal. So each refusal says that etcd cannot start, gives
+A refusal is in the status and in the journal. So each refusal says that etcd cannot start, gives
 the reason, and names the next command. systemd retries a refused start every five seconds.
 """
 
@@ -31,7 +31,7 @@ from cryptography import x509
 from msgspec import Struct, field
 
 from keel.mesh.etcd.local import data_identity
-from keel.mesh.etcd.local.plan import DATA_LOST, DATA_MISSING, NO_REPLY, UNMARKED
+from keel.mesh.etcd.local.plan import DATA_LOST, DATA_MISSING, UNMARKED
 from keel.mesh.etcdmsg import ClusterRecord
 from keel.mesh.etcdpki import Credential
 from keel.mesh.etcdpki.chain import check_credential
@@ -125,7 +125,7 @@ def judge_start(view: StartView, now: datetime) -> Allowed:
             " to renew the certificate",
         ) from error
     if (wait := view.clone_check) is not None:
-        raise Refused("start-clone-check", f"cannot start etcd: {wait.why}", wait.remedy)
+        raise Refused(rule_names.START_CLONE_CHECK, f"cannot start etcd: {wait.why}", wait.remedy)
     if view.restored:
         raise Refused(
             "start-restored",
@@ -161,7 +161,7 @@ def _start_with_data(view: StartView) -> Allowed:
     if view.unheard:
         raise Refused(
             rule_names.START_ALONE,
-            NO_REPLY,
+            "cannot start etcd: no other member of the cluster responds, so there is no quorum",
             "start the other members. etcd starts automatically when one of them responds. If they"
             " are permanently lost, run `keel mesh status`, and follow its hints",
         )

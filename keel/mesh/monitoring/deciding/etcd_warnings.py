@@ -245,10 +245,6 @@ def _why_down(mesh: MeshReport, etcd: EtcdReport) -> Problem:
         return warn(Code.ETCD_DOWN, detail=detail, remedy=remedy)
     if etcd.starting:
         return warn(Code.ETCD_STARTING)
-    if etcd.voters > 1 and etcd.roles.keys() == {mesh.node.key}:
-        detail = "it starts only after another member has replied"
-        remedy = "start the other members. etcd then starts automatically"
-        return warn(Code.ETCD_DOWN, detail=detail, remedy=remedy, reason=rule_names.START_ALONE)
     return warn(Code.ETCD_DOWN, detail=f"it does not respond on port {CLIENT_PORT}")
 
 

@@ -249,7 +249,7 @@ class Situation(Struct, frozen=True, kw_only=True):
         return self.has_lost_data() and self.has_lost_quorum()
 
     def is_crashing(self) -> bool:
-        return self.etcd.status is None and local_plan.is_failing(self.etcd.waiting)
+        return self.etcd.status is None and local_plan.is_crashing(self.etcd.waiting)
 
     def is_about_member(self) -> bool:
         return any(entry.name == self.warning.subject for entry in self.etcd.members)

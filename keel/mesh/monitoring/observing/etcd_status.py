@@ -21,6 +21,7 @@ from keel.mesh.etcd.local import (
     plan as local_plan,
     quota,
     service as local_etcd,
+    start_verdict,
     status as local_status,
     unit_settings,
 )
@@ -373,7 +374,9 @@ def _local_waits(state: State, local: LocalStatus, unit: UnitState) -> tuple[lis
         waits.append(
             Waiting(what="etcd on this node", waiting_for=OPERATOR, why=why, remedy=remedy)
         )
-    return waits, ""
+    is_refused = any(wait.what == local_plan.REFUSED_START for wait in waits)
+    verdict = start_verdict.load(state.host, unit) if is_refused else None
+    return waits, verdict.rule if verdict else ""
 
 
 def _if_unable(state: State) -> list[Waiting]:

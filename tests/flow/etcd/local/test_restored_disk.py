@@ -6,12 +6,10 @@ import shutil
 import pytest
 
 from keel.mesh.etcd.local import disk_age
-from keel.mesh.etcd.local.plan import NO_REPLY
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.node import catch_up, self_record, store
 from keel.mesh.reconcile.start_query import ask_members
-from keel.ports.units import UnitFailure
 from keel.values.record_types import replace
 from tests.fakes.etcd import UNIT
 from tests.flow.arranged import arranged, given
@@ -144,9 +142,6 @@ def test_an_intact_disk_starts_once_another_member_responds(three, boots):
     start_alone(three, "c", boots=boots)
     assert {error.rule for name, error in three.refused if name == "c"} == {"start-alone"}
     assert "c" not in three.etcd.processes
-    unit = three.net.nodes["c"].units.unit(UNIT)
-    unit.failure = UnitFailure(invocation_id="refused", result="exit-code", seconds_ago=1.0)
-    unit.output = (f"keel: error: {NO_REPLY}",)
     assert "start the other members" in str(warned(three, "c"))
     three.boot("b")
     three.net.nodes["c"].units.restart(UNIT)

@@ -1,0 +1,123 @@
+"""Keeps the fence around this node's etcd, from each start until that etcd serves.
+
+keel.mesh.etcd.local.fence_policy has the rule. The start guard calls `before_start`. Then the
+channel calls `refresh` and `lift`, and so does the tend, in case the channel is broken.
+
+Invariants:
+* The fence stands before etcd starts. If nftables fails, the start fails.
+* An etcd serves only after it has applied an entry of its own, and so every earlier entry. Such an
+  etcd gets no fence until its next start. So a member that returns with the data of a lost history
+  cannot separate the voters that serve.
+* The witnesses count across restarts of etcd and of the channel, until the next boot.
+* fence.json and the table change together, under one lock. A result that was collected for one
+  start never changes the fence of a later start.
+* A full /run prevents no start. The fence then stands until the restart that the warning
+  etcd-unguarded asks for.
+"""
+
+from collections.abc import Mapping
+from contextlib import suppress
+
+from keel.mesh.etcd.local import fence_policy, log_reports, status as local_status
+from keel.mesh.etcd.local.fence_policy import Entry, Known, Log
+from keel.mesh.node import store
+from keel.mesh.wireguard import peer_fence
+from keel.ports import Host
+from keel.ports.local_etcd import DataProgress
+from keel.results.errors import EtcdError
+from keel.results.remedy import join_names
+from keel.values.record_types import replace
+from keel.values.types import LOCALHOST, Nonce, SigningKey
+
+LIFT_SECONDS = 0.5  # The next voter of a rolling restart may need the members outside the fence.
+REFRESH_SECONDS = 3.0
+
+
+class Fence(peer_fence.Stored, frozen=True, kw_only=True):
+    """/run/keel/fence.json. The file exists from a start with data until etcd serves."""
+
+    start: Nonce
+    cluster_id: int
+    member_id: int
+    known: Known = Known()
+    witnesses: tuple[SigningKey, ...] = ()  # of the entries that this voter lacks
+
+
+def load(host: Host) -> Fence | None:
+    return store.load_optional(host, Fence, host.paths.fence)
+
+
+def before_start(host: Host, data: DataProgress | None, logs: Mapping[SigningKey, Log]) -> None:
+    """Replace the fence of the previous start. `logs` are those of the responding members."""
+    with peer_fence.locked(host):
+        if data is None:
+            _remove(host)
+            return
+        fence = Fence(start=host.nonce(), cluster_id=data.cluster_id, member_id=data.member_id)
+        if (previous := load(host)) and previous.member_id == data.member_id:
+            fence = replace(fence, known=Known(committed=previous.known.committed))
+        _update(host, fence, Entry(index=data.end, term=data.end_term), logs)
+
+
+def refresh(host: Host) -> None:
+    """Ask the members again, while this node's etcd runs and has no leader yet."""
+    if (fence := load(host)) is None or not awaits_leader(host):
+        return
+    own = log_reports.ask_worker(host)
+    if own.member_id != fence.member_id or own.end is None:
+        return
+    capable = [member for member in store.others(store.require(host)) if member.capable]
+    logs, _ = log_reports.collect(host, own, fence.cluster_id, capable)
+    with peer_fence.locked(host):
+        if (current := load(host)) and current.start == fence.start:
+            _update(host, current, Entry(index=own.end, term=own.end_term), logs)
+
+
+def lift(host: Host) -> None:
+    """Remove the fence if this node's etcd serves."""
+    if (fence := load(host)) is None:
+        return
+    local = local_status.ask_local(host)
+    if local.status is None and not local.requires_auth:
+        return
+    with peer_fence.locked(host):
+        if (current := load(host)) and current.start == fence.start:
+            _remove(host)
+
+
+def witnesses(host: Host) -> str:
+    """Return the names of the members that have reported entries which this voter lacks."""
+    fence = load(host)
+    return join_names(map(store.require(host).name_of, fence.witnesses)) if fence else ""
+
+
+def awaits_leader(host: Host) -> bool:
+    """Whether etcd runs without a leader. This also works before etcd serves."""
+    with suppress(EtcdError):
+        etcd = host.etcd_at(LOCALHOST)
+        return not etcd.transfers(timeout_seconds=local_status.STATUS_SECONDS).has_leader
+    return False
+
+
+def _update(host: Host, fence: Fence, own_end: Entry, logs: Mapping[SigningKey, Log]) -> None:
+    node = store.require(host)
+    others = {member.key: member.address for member in store.others(node)}
+    known = fence_policy.learn(fence.known, logs, others)
+    keys = fence_policy.inside(own_end, known)
+    inside = None
+    if keys is None:
+        peer_fence.delete_table(host)
+    else:
+        inside = (node.address, *(others[key] for key in sorted(keys & others.keys())))
+        peer_fence.load(host, node.prefix, inside)
+    lacked = tuple(sorted(fence_policy.missing(own_end, known)))
+    updated = replace(fence, known=known, inside=inside, witnesses=lacked)
+    store.save_optional(host, host.paths.fence, updated)
+    if lacked and inside != fence.inside:
+        names = join_names(map(node.name_of, lacked))
+        host.console.say(f"etcd talks only to the members that have the newer writes of {names}.")
+
+
+def _remove(host: Host) -> None:
+    peer_fence.delete_table(host)
+    host.files.remove(host.paths.fence)

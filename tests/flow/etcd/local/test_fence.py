@@ -1,0 +1,319 @@
+"""Voters that went back by minutes do not outvote the member that has the newer writes."""
+
+import errno
+import json
+import shutil
+from functools import partial
+
+import pytest
+
+from keel.mesh.channel import rpc
+from keel.mesh.etcd.errors import GrpcCode
+from keel.mesh.etcd.local import fence, log_reports
+from keel.mesh.etcd.local.log_reports import AskLogEnd, LogReport
+from keel.mesh.handlers.log_end import TURN_SECONDS
+from keel.mesh.membership.records import FENCE, LOG_END, VERSIONS
+from keel.mesh.node import store
+from keel.ports import Completed
+from keel.ports.units import UnitFailure
+from keel.results.errors import EtcdError
+from keel.values.record_types import replace
+from keel.values.types import LOCALHOST
+from tests.fakes import raftlog
+from tests.fakes.etcd import UNIT, USERS_ENABLED, FakeGateway
+from tests.flow.arranged import arranged, given
+from tests.flow.commands import document
+from tests.flow.etcd.cluster.member_replacement_kit import lose, recover
+from tests.flow.etcd.local.test_restored_disk import remember_later_age
+from tests.flow.growing import grow
+from tests.flow.held import warned
+from tests.flow.replace import replace_kit
+from tests.flow.replace.replace_kit import die
+from tests.simulation.votes import PANIC
+
+
+@arranged
+def with_a_past(scratch):
+    """b has joined the cluster as a learner."""
+    world = replace_kit.three(scratch)
+    lose(world, "b")
+    recover(world, "b")
+    grow(world, *"abc")
+    world.etcd.write_logs()
+    return world
+
+
+@arranged
+def b_and_c_gone_back(scratch):
+    """b and c are off, and their data lacks a write. a has the write, and its etcd is masked."""
+    world = with_a_past(scratch)
+    data = {name: world.host(name).paths.etcd_data for name in "bc"}
+    copies = {name: shutil.copytree(data[name], world.scratch() / f"{name}.old") for name in data}
+    world.host("a").etcd_at(LOCALHOST).put(b"app/key", b"acknowledged")
+    world.etcd.write_logs()
+    die(world, "bc")
+    for name, copy in copies.items():
+        shutil.rmtree(data[name])
+        shutil.copytree(copy, data[name])
+    world.net.nodes["a"].units.stop(UNIT)
+    world.net.nodes["a"].units.unit(UNIT).masked = True
+    return world
+
+
+gone_back = given(b_and_c_gone_back)
+three = given(with_a_past)
+
+
+def boot_both(world):
+    for name in "bc":
+        world.boot(name)
+
+
+def inside(world, name):
+    """Return the other members to which the rules on this node let etcd talk."""
+    if (addresses := world.net.nodes[name].fence) is None:
+        return None
+    return "".join(one for one in "abc" if one != name and world.loaded(one).address in addresses)
+
+
+def serving(world):
+    world.etcd.settle()
+    return "".join(sorted(n for n, one in world.etcd.processes.items() if world.etcd.led(one)))
+
+
+def start_a(world):
+    world.net.nodes["a"].units.unit(UNIT).masked = False
+    world.net.nodes["a"].units.start(UNIT)
+
+
+def test_both_start_at_once_and_wait_for_the_witness(gone_back):
+    boot_both(gone_back)
+    assert gone_back.etcd.processes.keys() == {"b", "c"}
+    assert (inside(gone_back, "b"), inside(gone_back, "c"), serving(gone_back)) == ("a", "a", "")
+    start_a(gone_back)
+    assert serving(gone_back) == "abc"
+
+
+@pytest.mark.parametrize("keeper", ["keep_fence", "tend"])
+def test_the_fence_goes_when_etcd_serves(gone_back, keeper):
+    boot_both(gone_back)
+    start_a(gone_back)
+    getattr(gone_back, keeper)("b")
+    assert inside(gone_back, "b") is None
+    assert not gone_back.host("b").paths.fence.exists()
+
+
+def test_a_voter_that_lacks_nothing_has_no_fence(three):
+    three.net.nodes["c"].units.restart(UNIT)
+    assert inside(three, "c") is None
+
+
+def test_a_member_that_has_caught_up_is_let_in(gone_back):
+    boot_both(gone_back)
+    gone_back.net.cut("a", "c")
+    start_a(gone_back)
+    gone_back.etcd.processes.pop("c")  # Its disk stays behind.
+    gone_back.etcd.write_logs()
+    gone_back.net.nodes["a"].power_off()
+    gone_back.net.nodes["c"].units.restart(UNIT)
+    assert serving(gone_back) == "bc"
+
+
+@pytest.mark.parametrize("deposed", ["b", "c"])
+def test_the_long_log_of_a_deposed_leader_lacks_the_write_too(gone_back, deposed):
+    host = gone_back.host(deposed)
+    data = host.overlay.data_progress()
+    log = raftlog.written(
+        member=data.member_id,
+        cluster=data.cluster_id,
+        voters=data.voters,
+        term=data.term - 1,
+        index=data.end + 50,
+    )
+    (host.paths.etcd_log / "1.wal").write_bytes(log)
+    boot_both(gone_back)
+    assert (inside(gone_back, "b"), inside(gone_back, "c")) == ("a", "a")
+
+
+def test_a_voter_passes_on_a_witness_that_is_gone(gone_back):
+    gone_back.boot("b")
+    gone_back.net.nodes["a"].power_off()
+    gone_back.net.clock.leap(86400)
+    gone_back.boot("c")
+    assert (inside(gone_back, "c"), serving(gone_back)) == ("", "")
+
+
+def test_a_restart_of_etcd_keeps_the_witness(gone_back):
+    boot_both(gone_back)
+    gone_back.net.nodes["a"].power_off()
+    gone_back.host("c").paths.fence.unlink()
+    gone_back.net.nodes["b"].units.restart(UNIT)
+    assert inside(gone_back, "b") == ""
+
+
+def test_the_fence_is_raised_around_a_running_etcd(gone_back):
+    gone_back.etcd.shut.add("c")
+    gone_back.net.partition("a", "bc")
+    boot_both(gone_back)
+    assert (gone_back.etcd.processes.keys(), inside(gone_back, "b")) == ({"b", "c"}, None)
+    gone_back.net.heal()
+    gone_back.keep_fence("b")
+    gone_back.etcd.shut.clear()
+    assert (inside(gone_back, "b"), serving(gone_back)) == ("a", "")
+
+
+def test_the_fence_returns_after_a_reload_of_the_firewall(gone_back):
+    gone_back.boot("b")
+    gone_back.net.nodes["b"].fence = None
+    gone_back.up("b")
+    assert inside(gone_back, "b") == "a"
+
+
+def test_a_full_run_directory_keeps_neither_the_fence_nor_etcd_down(gone_back):
+    gone_back.net.nodes["c"].units.disable(UNIT)
+    boot_both(gone_back)
+    node = gone_back.net.nodes["c"]
+    node.disk.refuse = lambda step: errno.ENOSPC if "fence.json" in step.path else None
+    node.units.start(UNIT)
+    assert ("c" in gone_back.etcd.processes, inside(gone_back, "c")) == (True, "a")
+
+
+def test_etcd_does_not_start_without_its_fence(gone_back):
+    gone_back.boot("b")
+    node = gone_back.net.nodes["b"]
+    node.proc.answers["nft", "-f"] = Completed(returncode=1, stdout=b"", stderr=b"no such module")
+    node.units.restart(UNIT)
+    assert "b" not in gone_back.etcd.processes
+
+
+def test_a_witness_that_has_lost_its_data_holds_nobody_back(gone_back):
+    boot_both(gone_back)
+    shutil.rmtree(gone_back.host("a").paths.etcd_data)
+    for name in "bc":
+        gone_back.keep_fence(name)
+    assert serving(gone_back) == "bc"
+
+
+@pytest.mark.lives
+def test_a_dead_witness_is_replaced(gone_back):
+    boot_both(gone_back)
+    gone_back.off("a", seconds=120)
+    gone_back.timers(*"bc", rounds=2)
+    assert serving(gone_back) == ""
+    assert "keel mesh replace a" in json.dumps(warned(gone_back, "b"))
+    replace_kit.replace(gone_back, "b", "a")
+    replace_kit.until_voters(gone_back, "bc")
+    assert (serving(gone_back), inside(gone_back, "b"), inside(gone_back, "c")) == (
+        "bc",
+        None,
+        None,
+    )
+
+
+def test_the_status_names_the_witness(gone_back):
+    boot_both(gone_back)
+    assert "lacks writes of a" in json.dumps(warned(gone_back, "b"))
+
+
+@pytest.mark.parametrize("fault", ["hangs", "is closed"])
+def test_a_broken_channel_beside_a_running_etcd_delays_nobody(three, fault):
+    three.net.nodes["b"].units.stop(UNIT)
+    three.host("a").etcd_at(LOCALHOST).put(b"app/key", b"acknowledged")
+    three.net.nodes["c"].power_off()
+    if fault == "hangs":
+        three.net.lose("request", target="a", count=10**6)
+    else:
+        three.net.closed.add("a")
+    before = three.net.clock.monotonic()
+    three.net.nodes["b"].units.start(UNIT)
+    assert three.net.clock.monotonic() - before == 8  # the wait for the dead c
+    assert (inside(three, "b"), serving(three)) == ("a", "ab")
+
+
+def test_a_witness_that_may_not_start_can_reset(gone_back):
+    remember_later_age(gone_back, "a", at="a")
+    boot_both(gone_back)
+    gone_back.sync("b")
+    gone_back.sync("c")
+    refused = document(gone_back, "b", "mesh etcd reset --dry-run")[1]["refused"]
+    assert refused["rule"] == "reset-not-newest"
+    assert document(gone_back, "a", "mesh etcd reset --dry-run")[0] == 0
+
+
+def test_a_restored_voter_that_waits_for_a_quorum_stops_when_the_proof_arrives(gone_back):
+    gone_back.boot("c")
+    gone_back.sync("c")
+    assert "c" in gone_back.etcd.processes
+    remember_later_age(gone_back, "c", at="c")
+    gone_back.boot("b")
+    assert gone_back.etcd.processes.keys() == {"b"}
+
+
+@pytest.mark.parametrize(
+    "error", [(GrpcCode.DEADLINE, "timed out"), (GrpcCode.UNKNOWN, USERS_ENABLED)]
+)
+def test_a_restored_voter_that_serves_is_not_stopped_after_a_failed_request(three, error):
+    remember_later_age(three, "c", at="c")
+    errors = [EtcdError(*error)]
+
+    class FailsOnce(FakeGateway):
+        def status(self, **options):
+            if errors:
+                raise errors.pop()
+            return super().status(**options)
+
+    node = three.net.nodes["c"]
+    node.etcd_at = partial(FailsOnce, three.etcd, node)
+    assert log_reports.report_from_disk(three.host("c")).is_restored
+    assert "c" in three.etcd.processes
+
+
+def test_a_result_for_an_earlier_start_does_not_remove_the_fence(gone_back):
+    boot_both(gone_back)
+    node = gone_back.net.nodes["b"]
+
+    class RestartsMeanwhile(FakeGateway):
+        def status(self, **_):
+            node.etcd_at = partial(FakeGateway, gone_back.etcd, node)
+            node.units.restart(UNIT)
+            raise EtcdError(GrpcCode.UNKNOWN, USERS_ENABLED)
+
+    node.etcd_at = partial(RestartsMeanwhile, gone_back.etcd, node)
+    fence.lift(node.host)
+    assert inside(gone_back, "b") == "a"
+
+
+@pytest.mark.parametrize(("output", "leader"), [(PANIC, "c"), ("out of memory", "a")])
+def test_only_a_log_that_is_too_short_moves_the_leadership(three, output, leader):
+    three.etcd.lead("a")
+    units = three.net.nodes["b"].units
+    units.stop(UNIT)
+    unit = units.unit(UNIT)
+    unit.restarts, unit.output = 1, (f"panic: {output}",)
+    unit.failure = UnitFailure(result="exit-code", invocation_id="1", seconds_ago=5)
+    units.start(UNIT)
+    process = three.etcd.processes[leader]
+    assert process.cluster.leader == process.member
+
+
+def earlier_than(world, name):
+    """Ask a, as a voter of the previous release does, and return the IDs in front of it."""
+    host, node = world.host(name), world.loaded(name)
+    data = host.overlay.data_progress()
+    request = AskLogEnd(member_id=data.member_id, end=data.end, end_term=data.end_term)
+    report = rpc.call(host, node, world.member(name, "a"), LOG_END, request, LogReport).body
+    return [gap.member_id for gap in report.earlier]
+
+
+def test_voters_are_queued_only_beside_the_previous_release(gone_back):
+    boot_both(gone_back)
+    assert (earlier_than(gone_back, "b"), earlier_than(gone_back, "c")) == ([], [])
+    record = gone_back.member("c", "c").self_record
+    versions = tuple(one for one in VERSIONS if not one.startswith(FENCE))
+    older = replace(record, versions=versions, counter=record.counter + 9)
+    sealed = gone_back.loaded("c").seal("self", older)
+    store.merge_into(gone_back.host("a"), gone_back.loaded("a"), [sealed])
+    b = gone_back.etcd.processes["b"].member
+    assert [earlier_than(gone_back, name) for name in "bcb"] == [[], [b], []]
+    gone_back.net.clock.leap(TURN_SECONDS)
+    assert earlier_than(gone_back, "c") == []
