@@ -10,7 +10,7 @@ from tests.flow import growing
 from tests.flow.arranged import arranged
 from tests.flow.replace.replace_kit import create_key
 from tests.flow.world import World
-from tests.simulation import choice, health
+from tests.simulation import availability, choice, health
 from tests.simulation.fault import Fault, Unexpected
 from tests.simulation.operator import Operator
 from tests.simulation.safety import Safety
@@ -113,6 +113,8 @@ def _play(site, seed, sequence, outcome, *, is_strict):
             if is_strict and steps.left_out:
                 raise Unexpected("a step was left out", "\n".join(steps.left_out))
             safety.check()
+            if steps.is_at_rest:
+                availability.check(site)
     finally:
         outcome.sequence += steps.taken
     if [step for step in outcome.sequence if not step.startswith("expect")][-1] != "repair":

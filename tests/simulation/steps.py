@@ -87,6 +87,8 @@ class Steps:
         self._timeout = None
         self._disturbances = []
         """The lines `kill`, `power-cut`, `timeout` and `hurry` that wait for the next step."""
+        self.is_at_rest = False
+        """The last step has acted, and has waited for the passes that it has started."""
         self.taken = []
         self.left_out = []
         self.leaving = set()
@@ -98,6 +100,7 @@ class Steps:
         site.new_machine()  # A step may name the machine that joins next.
         self.taken.append(step)
         verb, *words = step.split()
+        self.is_at_rest = False
         if verb == "expect":
             expectations.check(site, words)
         elif verb == "hurry":
@@ -113,6 +116,7 @@ class Steps:
                 self._act(verb, words)
             except Missing:
                 self._leave_out(*self._disturbances, step)
+            self.is_at_rest = "hurry" not in self._disturbances
             self._kill, self._timeout, self._disturbances = None, None, []
             site.timeouts.planned = None
 
