@@ -1,9 +1,10 @@
 """Voters go back to snapshots of their machines, and no acknowledged write is lost.
 
-First b and c go back by a minute, which no disk age shows, and boot together beside a. They do so
-again while a's etcd is stopped, so that a cannot win the election by chance. Then c goes back and
-boots alone, after a write that b has missed. Finally a is the last survivor, whose etcd does not
-start. It takes a snapshot, and resets the cluster.
+b has joined as a learner. First one follower goes back by a minute, which no disk age shows, while
+the leader stays. Then b and c go back, and boot together beside a. They do so again while a's etcd
+is stopped, so that a cannot win the election by chance. Next, a voter restarts beside a member with
+a broken channel. Then c goes back and boots alone, after a write that b has missed. Finally a is
+the last survivor, whose etcd does not start. It takes a snapshot, and resets the cluster.
 """
 
 import time
@@ -12,8 +13,9 @@ from netns.machines.lab import Lab, forget_snapshot
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name, names
 from netns.scenario import Report
-from netns.steps import etcdcluster, hints
+from netns.steps import etcdcluster, fence, gone_back, hints
 from netns.steps.disk_ages import age_disks, wait_for_count
+from netns.steps.leaders import leader_of
 
 NAME = "etcd_rollback"
 LINK = "20ms,2ms,0%"
@@ -26,13 +28,32 @@ KEYS = {f"kept/{number}": "acknowledged" for number in range(15)}
 def run(lab: Lab, report: Report) -> None:
     snapshot = f"{lab.instance}-older"
     etcdcluster.wait_for_voters(lab, EVERYONE)
+    lost = "systemctl stop etcd.service; rm -r /var/lib/keel-etcd/data/member"
+    lab.exec(B, etcdcluster.without_passes("sh", "-euc", lost))
+    lab.exec(B, ["keel", "mesh", "etcd", "recover"], timeout=PATIENCE_SECONDS)
+    etcdcluster.wait_for_voters(lab, EVERYONE)
     try:
+        follower_goes_back(lab, report, snapshot)
         most_go_back(lab, report, snapshot)
         beside_stopped_etcd(lab, report, snapshot)
+        beside_broken_channel(lab, report)
         one_boots_alone(lab, report, snapshot)
     finally:
         forget_snapshot(snapshot)
     last_survivor(lab, report)
+
+
+def follower_goes_back(lab: Lab, report: Report, snapshot: str) -> None:
+    gone_back.make_leader(lab, A)
+    wait_for_count(lab, C)
+    lab.save(snapshot)
+    keys = fence.write_keys(lab, A, "minute/", 5)
+    lab.put_back(C, snapshot)
+    lab.start(C)
+    fence.expect_keys(lab, report, "minute/", keys)
+    exits = guard_log(lab, C).count("Main process exited")
+    report.expect(exits == 1, f"c has caught up without a command, after {exits} exit of etcd")
+    report.expect(leader_of(lab, EVERYONE) == B, "b is the leader now")
 
 
 def most_go_back(lab: Lab, report: Report, snapshot: str) -> None:
@@ -45,10 +66,7 @@ def most_go_back(lab: Lab, report: Report, snapshot: str) -> None:
     for name in (B, C):
         lab.put_back(name, snapshot)
     lab.start(B, C)
-    etcdcluster.wait_for_voters(lab, EVERYONE, PATIENCE_SECONDS)
-    report.note(f"the start guard held back: {held_back(lab)}")
-    for name in EVERYONE:
-        report.expect(etcdcluster.get_all(lab, name, "kept/") == KEYS, f"{name} has all 15 keys")
+    fence.expect_keys(lab, report, "kept/", KEYS)
     after = etcdcluster.expect_one_cluster(lab, report, EVERYONE, "together")
     report.expect(after == before, "the cluster is the same, and needed no command")
 
@@ -57,23 +75,37 @@ def beside_stopped_etcd(lab: Lab, report: Report, snapshot: str) -> None:
     for name in (B, C):
         wait_for_count(lab, name)
     lab.save(snapshot)
-    etcdcluster.wait_for_write(lab, A, "newest", "on a", PATIENCE_SECONDS)
-    lab.exec(A, ["systemctl", "mask", "--runtime", "--now", "etcd"])  # A tend would start it.
+    keys = fence.write_keys(lab, A, "newest/", 1)
+    fence.hold_etcd(lab, A)
     for name in (B, C):
         lab.put_back(name, snapshot)
-    since = f"--since=@{time.time():.3f}"
     lab.start(B, C)
-    lab.wait(lambda: bool(held_back(lab, since)), PATIENCE_SECONDS, "the guard to hold a voter")
-    report.expect(not etcdcluster.put(lab, B, "early", "1"), "b and c are no quorum")
-    lab.exec(A, ["systemctl", "unmask", "--runtime", "etcd"])
-    lab.exec(A, ["systemctl", "start", "--no-block", "etcd"])
+    fence.expect_no_quorum(lab, report, (B, C))
+    lab.exec(B, ["systemctl", "stop", "keel-channel.socket", "keel-channel.service"])
+    lab.exec(B, ["systemctl", "restart", "nftables"])
+    lab.wait(lambda: fence.is_raised(lab, B), PATIENCE_SECONDS, "the fence to return")
+    lab.exec(B, ["systemctl", "restart", "keel-channel.socket", "keel-channel.service"])
+    fence.expect_no_quorum(lab, report, (B, C))
+    status = " ".join(lab.exec(B, ["keel", "mesh", "status"], check=False).stdout.split())
+    report.expect("lacks writes of a" in status, f"the status on b names the witness: {status}")
+    fence.release_etcd(lab, A)
+    fence.expect_keys(lab, report, "newest/", keys)
+
+
+def beside_broken_channel(lab: Lab, report: Report) -> None:
+    """c is off, so a is the only member that could answer b."""
+    channel = ["keel-channel.socket", "keel-channel.service"]
+    lab.kill(C)
+    lab.exec(A, ["systemctl", "mask", "--runtime", "--now", *channel])
+    began = time.time()
+    lab.exec(B, ["systemctl", "restart", "etcd"], timeout=PATIENCE_SECONDS)
+    report.note(f"b serves {time.time() - began:.0f} s after its restart")
+    has_waited = "Waiting up to a minute" in guard_log(lab, B, f"--since=@{began:.3f}")
+    report.expect(not has_waited, "the start guard has not waited for a's channel")
+    lab.exec(A, ["systemctl", "unmask", "--runtime", *channel])
+    lab.exec(A, ["systemctl", "start", *channel])
+    lab.start(C)
     etcdcluster.wait_for_voters(lab, EVERYONE, PATIENCE_SECONDS)
-    for name in EVERYONE:
-        report.expect(etcdcluster.get(lab, name, "newest") == "on a", f"{name} has a's write")
-
-
-def held_back(lab: Lab, *options: str) -> list[Name]:
-    return [name for name in (B, C) if "most voters lack writes" in guard_log(lab, name, *options)]
 
 
 def one_boots_alone(lab: Lab, report: Report, snapshot: str) -> None:
