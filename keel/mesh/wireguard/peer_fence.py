@@ -73,6 +73,11 @@ def delete_table(host: Host) -> None:
     host.proc.run(("nft", "-f", "-"), stdin=DELETE_TABLE.encode())
 
 
+def remove(host: Host) -> None:
+    delete_table(host)
+    host.files.remove(host.paths.fence)
+
+
 def reload(host: Host, node: Node) -> None:
     if not host.files.exists(host.paths.fence):
         return

@@ -162,7 +162,8 @@ def _note_cannot_relay(host: Host, cause: str) -> None:
 def remove_firewall(host: Host) -> None:
     spare_port.delete_table(host)
     silent_peers.delete_table(host)
-    peer_fence.delete_table(host)
+    with peer_fence.locked(host):
+        peer_fence.remove(host)
     # This fails on a kernel that does not support the relay's table.
     host.proc.run(("nft", "-f", "-"), stdin=firewall.DELETE_RELAY_TABLE.encode(), check=False)
     host.proc.run(("nft", "-f", "-"), stdin=firewall.DELETE_TABLE.encode())

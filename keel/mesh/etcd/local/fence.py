@@ -51,7 +51,7 @@ def before_start(host: Host, data: DataProgress | None, logs: Mapping[SigningKey
     """Replace the fence of the previous start. `logs` are those of the responding members."""
     with peer_fence.locked(host):
         if data is None:
-            _remove(host)
+            peer_fence.remove(host)
             return
         fence = Fence(start=host.nonce(), cluster_id=data.cluster_id, member_id=data.member_id)
         if (previous := load(host)) and previous.member_id == data.member_id:
@@ -82,7 +82,7 @@ def lift(host: Host) -> None:
         return
     with peer_fence.locked(host):
         if (current := load(host)) and current.start == fence.start:
-            _remove(host)
+            peer_fence.remove(host)
 
 
 def witnesses(host: Host) -> str:
@@ -116,8 +116,3 @@ def _update(host: Host, fence: Fence, own_end: Entry, logs: Mapping[SigningKey, 
     if lacked and inside != fence.inside:
         names = join_names(map(node.name_of, lacked))
         host.console.say(f"etcd talks only to the members that have the newer writes of {names}.")
-
-
-def _remove(host: Host) -> None:
-    peer_fence.delete_table(host)
-    host.files.remove(host.paths.fence)
