@@ -1,7 +1,8 @@
 """Restores snapshots in a real cluster, and follows the hint of every refusal.
 
-The cases are several kinds of file, an election with real leases, a value that etcd rejects, an
-interrupted restore, and a quota that is too small.
+The cases are several kinds of file, an election with real leases, a value that etcd rejects, a
+restore that is killed, one during which etcd restarts and changes its leader, and a quota that is
+too small.
 """
 
 import json
@@ -57,6 +58,34 @@ etcdctl watch --rev="$2" many-0000500 -- kill -9 $restore >/dev/null 2>&1 &
 wait $restore
 kill $!
 """
+AFTER_THE_FIRST_WRITE = f"""\
+{etcdcluster.ENV}\
+set -e
+revision() {{ etcdctl get any -w fields | sed -n 's/^"Revision" : //p'; }}
+members=$(etcdctl member list | tr -d ' ')
+before=$(revision)
+keel mesh etcd restore "$1" &
+restore=$!
+until [ "$(revision)" -gt "$before" ]; do kill -0 $restore; done
+"""
+RESTART = """\
+kill -STOP $restore
+systemctl stop --no-block etcd
+kill -CONT $restore
+systemctl stop etcd
+sleep 2
+kill -0 $restore
+systemctl start etcd
+wait $restore
+"""
+HANDOVERS = """\
+export ETCDCTL_ENDPOINTS=$(echo "$members" | cut -d, -f5 | paste -sd,)
+for id in $(printf '%s\\n' $members $members $members | cut -d, -f1); do
+    kill -0 $restore 2>/dev/null || break
+    etcdctl move-leader "$id" || true
+done
+wait $restore
+"""
 ON_A_TERMINAL = """\
 import os, pty, subprocess, sys
 ours, theirs = pty.openpty()
@@ -73,6 +102,7 @@ def run(lab: Lab, report: Report) -> None:
     terminal(lab, report)
     leases(lab, report)
     killed(lab, report)
+    disturbed(lab, report)
     large_value(lab, report)
     small_quota(lab, report)
 
@@ -157,6 +187,23 @@ def killed(lab: Lab, report: Report) -> None:
     restore(lab, undo)
     as_before = (count(lab, "many-"), etcdcluster.get(lab, C, "zz-newer")) == (0, "kept")
     report.expect(as_before, "that snapshot has the data from before the first run")
+
+
+def disturbed(lab: Lab, report: Report) -> None:
+    """Every key has another value, so the restore also reads from etcd between its writes."""
+    fill(lab, "many-", MANY, 10)
+    file = snapshot(lab)
+    lab.exec(A, ["keel", "mesh", "etcd", "leader", B])  # A follower's etcd stops at once.
+    for event, script in (("a restart of etcd", RESTART), ("changes of the leader", HANDOVERS)):
+        fill(lab, "many-", MANY, 11)
+        argv = ["sh", "-c", AFTER_THE_FIRST_WRITE + script, "sh", file]
+        done = lab.exec(A, argv, check=False, timeout=2 * PATIENCE_SECONDS)
+        said = " ".join((done.stdout + done.stderr).split())
+        has_happened = script == RESTART or "Leadership transferred" in said
+        report.expect(done.returncode == 0 and has_happened, f"one run outlasts {event}: {said}")
+        steps = restore(lab, file, "--dry-run")["steps"]
+        report.expect(not steps, f"no key differs from the snapshot: {steps}")
+    etcdcluster.query(lab, A, "del", "many-", "--prefix")
 
 
 def large_value(lab: Lab, report: Report) -> None:
