@@ -4,6 +4,8 @@ A client of the three proxies is served throughout a renewal on all members and 
 One proxy takes 35 s to start. Two more programs have no --run command, and keep their first roots.
 The plan names them, and the status names their members until they are restarted. A port scan causes
 no warning. A mistyped command fails when it is tried.
+
+A bad file on all members ends one proxy. The others keep running, also after that member's reboot.
 """
 
 from __future__ import annotations
@@ -16,7 +18,7 @@ from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS, SHORT_PATIENCE_SECONDS
 from netns.network.topology import Name, names
 from netns.scenario import Report
-from netns.steps import etcdcluster, hints
+from netns.steps import etcdcluster, hints, mesh
 
 NAME = "program_restarts"
 LINK = "5ms,0ms,0%"
@@ -27,6 +29,7 @@ A, B, C = EVERYONE = names(3)
 CREDENTIALS = ("keel", "mesh", "etcd", "credentials")
 RESTART = "systemctl try-restart proxy"
 START_SECONDS = {A: 35, B: 3, C: 3}
+FAILED = "credential-command"
 PORT = 23790
 TLS = "--cacert={0}/ca.pem --cert={0}/cert.pem --key={0}/key.pem"
 PROXY = """\
@@ -83,6 +86,7 @@ def run(lab: Lab, report: Report) -> None:
     rotate(lab, report)
     expect_served(lab, report, begun)
     restart_stale(lab, report)
+    bad_file(lab, report)
 
 
 def serve(lab: Lab, name: Name, unit: str, *argv: str) -> None:
@@ -165,3 +169,52 @@ def restart_stale(lab: Lab, report: Report) -> None:
         lab.exec(name, [*CREDENTIALS, "stale", "--run", "systemctl restart stale"])
     for warning in warnings:
         warning.expect_cleared()
+
+
+def bad_file(lab: Lab, report: Report) -> None:
+    """b is first, and its command notices that the proxy has not come back."""
+    checked = "systemctl restart proxy && sleep 5 && systemctl is-active proxy"
+    lab.exec(B, [*CREDENTIALS, "proxy", "--owner", "root", "--run", checked])
+    before = proxy_processes(lab)
+    for name in EVERYONE:
+        lab.put(name, "/etc/proxy.cfg", "nonsense\n")
+    for name in (B, A, C):
+        lab.exec(name, ["rm", "/var/lib/keel/etcd/credentials/proxy/key.pem"])
+        expect_failure(lab, report, name)
+    lab.exec(B, ["systemctl", "mask", "keel-mesh-etcd.service"])  # b must not just fail again.
+    lab.kill(B)
+    lab.start(B)
+    mesh.wait_until_whole(lab, EVERYONE)
+    for name in (A, C):
+        expect_failure(lab, report, name)
+    report.expect(proxy_processes(lab) == before, "the proxies on a and c have kept running")
+    lab.exec(B, ["systemctl", "unmask", "keel-mesh-etcd.service"])
+    for name in EVERYONE:
+        lab.put(name, "/etc/proxy.cfg", CONFIG)
+    lab.exec(B, [*CREDENTIALS, "proxy", "--revoke"])
+
+    def has_continued() -> bool:
+        warnings = [failures(lab, name) for name in EVERYONE]
+        return not any(warnings) and not proxy_processes(lab) & before
+
+    lab.wait(has_continued, PATIENCE_SECONDS, "a and c to restart their proxies")
+    report.note("b has given the proxy up, and a and c have continued")
+
+
+def proxy_processes(lab: Lab) -> set[tuple[Name, str]]:
+    argv = ["systemctl", "show", "-P", "InvocationID", "proxy"]
+    return {(name, lab.exec(name, argv).stdout) for name in (A, C)}
+
+
+def failures(lab: Lab, name: Name) -> list[str]:
+    """Run a pass, and return the warnings about commands with their hints."""
+    lab.exec(name, ["keel", "mesh", "etcd", "tend"], check=False)
+    found = mesh.status(lab, name)["warnings"]
+    return [f"{one['text']}: {one['remedy']}" for one in found if one["code"] == FAILED]
+
+
+def expect_failure(lab: Lab, report: Report, name: Name) -> None:
+    lab.wait(lambda: bool(failures(lab, name)), PATIENCE_SECONDS, f"{name} to report the failure")
+    (text,) = failures(lab, name)
+    what = "Other members wait" if name == B else "has failed on b"
+    report.expect(what in text and "proxy --revoke`" in text, f"{name}: {text}")
