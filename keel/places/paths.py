@@ -255,7 +255,7 @@ class Paths:
         """What this voter knows of the other members' logs, from its start until it serves."""
         self.fence_lock = self.run / "fence.lock"
         self.start_queue = self.run / "start-queue.json"
-        """The voters that have asked this node before their start, beside the previous release."""
+        """The voters that have asked this node before their start, with the ends of their logs."""
         self.disk_age_counted = self.run / "lived-counted"
         """The time when `disk_age` was last increased, and for which start of etcd."""
 

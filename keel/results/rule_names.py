@@ -42,6 +42,7 @@ SNAPSHOT_NOT_VOTER = "snapshot-not-voter"
 SPACE_NO_LEADER = "space-no-leader"
 START_ALONE = "start-alone"
 START_CLONE_CHECK = "start-clone-check"
+START_DIVERGED = "start-diverged"
 TIMEOUT = "timeout"
 TOKEN_DAMAGED = "token-damaged"  # noqa: S105
 TOKEN_EMPTY = "token-empty"  # noqa: S105

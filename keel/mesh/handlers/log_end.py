@@ -1,7 +1,8 @@
 """Answers a voter that starts etcd, and asks how far this node's log goes.
 
 A voter of the previous release has no fence. It starts only in its turn, which it takes from the
-order in which such voters have asked. So the voters are queued while the mesh has such a member.
+order in which such voters have asked. The queue serves only that release, to which a disk may also
+have gone back.
 """
 
 import threading
@@ -11,9 +12,9 @@ from msgspec import Struct
 
 from keel.mesh.channel.handler_types import Request
 from keel.mesh.etcd.local import fence, log_reports, status as local_status
+from keel.mesh.etcd.local.fence_policy import Entry
 from keel.mesh.etcd.local.log_reports import AskLogEnd, Gap, LogReport, Witness
 from keel.mesh.etcdmsg import PROBE_SECONDS
-from keel.mesh.membership.records import FENCE
 from keel.mesh.node import store
 from keel.ports import Host
 from keel.results.errors import KeelError
@@ -36,7 +37,8 @@ class Queue(Struct, frozen=True, kw_only=True):
 
 
 def answer(request: Request) -> LogReport:
-    host = request.host
+    host, asked = request.host, request.body
+    fence.note_end(host, request.member.key, Entry(index=asked.end, term=asked.end_term))
     report = _own_log(request)
     if (own := fence.load(host)) and (newest := own.known.newest()):
         key, entry = newest
@@ -48,9 +50,7 @@ def answer(request: Request) -> LogReport:
             voters=report.voters,
         )
         report = replace(report, witness=witness)
-    if all(member.speaks(FENCE) for member in store.others(request.node) if member.capable):
-        return report
-    return _with_turn(host, request.body, report)
+    return _with_turn(host, asked, report)
 
 
 def _own_log(request: Request) -> LogReport:

@@ -61,12 +61,11 @@ SETTINGS = "settings"  # asks for the settings that `keel spec copy` takes
 QUOTA = "quota"  # asks for the quota in a member's spec; without one, it takes the cluster's
 DATA_COPY = "data-copy"  # asks how far a member is with its copy of etcd's data
 LOG_END = "log-end"  # asks how far a member's raft log goes, before the sender's etcd starts
-FENCE = "fence"  # no message: the member needs no turn for its start
 COMMANDS = "commands"  # asks whether a member runs the --run command of a program
 TERMS = "terms"  # asks for the terms of the committed entries in a member's raft log
 
 VERSIONS = tuple(
-    f"{word}.v1" for word in (SOCKETS, "formation", DATA_COPY, LOG_END, TERMS, COMMANDS, FENCE)
+    f"{word}.v1" for word in (SOCKETS, "formation", DATA_COPY, LOG_END, TERMS, COMMANDS)
 )
 """The previous release looks for the first three words, and lacks the other kinds of message."""
 

@@ -79,8 +79,7 @@ def ask_members(host: Host, *, patient: bool = True) -> PeerReport:
         is_cut_off=not answers,
         may_serve=may_serve,
         with_leader=tuple(one.address for one in with_leader),
-        responding=dict.fromkeys(unknown)
-        | {one: answer.etcd for one, answer in answers.items() if one.capable},
+        responding=(*unknown, *(one for one in answers if one.capable)),
         hanging=tuple(one for one, reply in replies.items() if one.capable and _hangs(reply)),
         silent=() if has_replied else tuple(one.address for one in capable),
     )

@@ -62,7 +62,7 @@ class State:
 
     def elections(self, among):
         """Yield each candidate that can win, with the members that would vote for it."""
-        fences = {n: self.inside(self.members[n].end, known) for n, known in self.known.items()}
+        fences = {n: self.inside(self._log(n), known) for n, known in self.known.items()}
 
         def admits(one, other):
             return one == other or fences.get(one) is None or other in fences[one]
@@ -172,13 +172,13 @@ def test_every_state_loses_nothing_and_serves(states):
     assert fault is None
 
 
-def by_index_alone(own_end, known):
-    return fence_policy.inside(Entry(index=own_end.index), known)
+def by_index_alone(own, known):
+    return fence_policy.inside(Log(end=Entry(index=own.end.index)), known)
 
 
-def only_witnesses(own_end, known):
-    allowed = fence_policy.inside(own_end, known)
-    return allowed and allowed & fence_policy.missing(own_end, known).keys()
+def only_witnesses(own, known):
+    allowed = fence_policy.inside(own, known)
+    return allowed and allowed & fence_policy.missing(own, known).keys()
 
 
 @pytest.mark.parametrize("states", CLUSTERS)
@@ -195,14 +195,17 @@ def test_the_search_finds_the_fault_of_another_rule(states, inside, expected):
     assert fault[0] == expected
 
 
+LAGGING = Log(end=SECOND, committed=SECOND)
+
+
 def test_a_witness_counts_until_it_reports_the_loss_or_is_removed():
     known = fence_policy.learn(Known(), {"a": Log(end=THIRD, committed=THIRD)}, "ac")
     after_power_cut = {"a": Log(end=THIRD, committed=SECOND)}
     for logs in ({}, after_power_cut):
-        assert fence_policy.inside(SECOND, fence_policy.learn(known, logs, "ac")) == {"a"}
+        assert fence_policy.inside(LAGGING, fence_policy.learn(known, logs, "ac")) == {"a"}
     told = {"c": Log(end=SECOND, committed=SECOND, passed_on=known.newest())}
     for logs, others in (({"a": Log(), **told}, "ac"), (told, "c")):
-        assert fence_policy.inside(SECOND, fence_policy.learn(known, logs, others)) is None
+        assert fence_policy.inside(LAGGING, fence_policy.learn(known, logs, others)) is None
 
 
 def test_a_leader_has_the_entries_that_a_follower_reports_a_moment_later():
@@ -212,10 +215,17 @@ def test_a_leader_has_the_entries_that_a_follower_reports_a_moment_later():
         "c": Log(end=later, committed=later),
         "deposed": Log(end=Entry(term=1, index=UNLIMITED), committed=FIRST),
     }
-    assert fence_policy.inside(SECOND, fence_policy.learn(Known(), logs, logs)) == {"a", "c"}
+    assert fence_policy.inside(LAGGING, fence_policy.learn(Known(), logs, logs)) == {"a", "c"}
 
 
-def test_the_longer_log_of_a_lost_history_fences_nobody():
-    lost = Entry(term=1, index=500)
+def test_a_report_without_a_term_keeps_the_fence_around_a_deposed_leader():
+    known = fence_policy.learn(Known(), {"a": Log(end=THIRD, committed=THIRD)}, "ac")
+    of_etcd = Entry(index=THIRD.index)
+    known = fence_policy.learn(known, {"a": Log(end=of_etcd, committed=of_etcd)}, "ac")
+    assert fence_policy.inside(Log(end=DEPOSED, committed=FIRST), known) == {"a"}
+
+
+@pytest.mark.parametrize("lost", [Entry(term=1, index=500), Entry(term=7, index=2)])
+def test_the_log_of_a_lost_history_fences_nobody(lost):
     known = fence_policy.learn(Known(), {"a": Log(end=lost, committed=lost)}, "ac")
-    assert fence_policy.inside(THIRD, known) is None
+    assert fence_policy.inside(Log(end=THIRD, committed=THIRD), known) is None

@@ -135,8 +135,9 @@ def survey(
         reset_checks.refuse_answers(me, listed, gone, answers, logs, again)
         with_data = {m: log for m, log in logs.items() if log is not None}
         is_replaced = reset_record.is_replaced(state)
+        unfence = reset_checks.without_witnesses(node, fence.witnesses(host), gone)
         reset_checks.refuse_logs(
-            me, with_data, again, has_log=has_log(host), is_replaced=is_replaced
+            me, with_data, again, has_log=has_log(host), is_replaced=is_replaced, unfence=unfence
         )
         if has_log(host):
             salvage.refuse_without_room(host, again(()))
@@ -262,10 +263,9 @@ def inspect_own_data(host: Host) -> LogAnswer:
         raise Refused(rule_names.RESET_NO_DATA, why, data_identity.REPLACED)
     log = salvage.inspect_data(host)
     # No voter has the ID 0. So the log of a restored disk is compared, but counts for no voter.
-    # Nor does a log behind a fence, which may wait for a member that is lost.
     has_old_state = etcdstate.is_behind(files.load_cluster(host), files.load_marker(host))
     is_restored = has_old_state or disk_age.is_restored(host, store.require(host))
-    return replace(log, member=0) if is_restored or fence.witnesses(host) else log
+    return replace(log, member=0) if is_restored else log
 
 
 def has_log(host: Host) -> bool:

@@ -31,6 +31,7 @@ from keel.mesh.node.store import Node
 from keel.results import rule_names
 from keel.results.errors import PeerError, Refused
 from keel.results.remedy import Case, Place, Remedy, run, when
+from keel.values.types import SigningKey
 
 Again = Callable[[Iterable[Member]], str]
 """Spells the refused `reset` or `replace`, with these members named as dead too."""
@@ -133,8 +134,25 @@ def refuse_answers(
         )
 
 
+def without_witnesses(
+    node: Node, witnesses: Collection[SigningKey], gone: Collection[Member]
+) -> Remedy | None:
+    """A quorum that waits for the writes of dead members serves once those are removed."""
+    if not witnesses or not {member.key for member in gone}.issuperset(witnesses):
+        return None
+    names = (member.display for member in gone if member.key in witnesses)
+    why = "instead, so that etcd stops waiting for writes that no survivor has"
+    return when(Case.LOST, names, run(commands.replace(node.view, witnesses), why))
+
+
 def refuse_logs(
-    me: Member, logs: Mapping[Member, LogAnswer], again: Again, *, has_log: bool, is_replaced: bool
+    me: Member,
+    logs: Mapping[Member, LogAnswer],
+    again: Again,
+    *,
+    has_log: bool,
+    is_replaced: bool,
+    unfence: Remedy | None = None,
 ) -> None:
     """Refuse a reset that is unnecessary (Z1), or that would lose acknowledged writes (Z2)."""
     if not logs and not has_log:
@@ -158,7 +176,8 @@ def refuse_logs(
         raise Refused(
             rule_names.RESET_HAS_QUORUM,
             f"no reset is needed: the surviving voters ({list_names(alive)}) are a quorum",
-            Remedy.of(
+            unfence
+            or Remedy.of(
                 *(run("keel mesh etcd tend", on=name) for name in sorted(m.display for m in alive)),
                 run("keel mesh etcd status", "to check that etcd has started"),
             ),

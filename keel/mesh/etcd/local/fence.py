@@ -7,12 +7,12 @@ Invariants:
 * The fence stands before etcd starts. If nftables fails, the start fails.
 * An etcd serves only after it has applied an entry of its own, and so every earlier entry. Such an
   etcd gets no fence until its next start. So a member that returns with the data of a lost history
-  cannot separate the voters that serve.
+  cannot separate the voters that keep running.
 * The witnesses count across restarts of etcd and of the channel, until the next boot.
 * fence.json and the table change together, under one lock. A result that was collected for one
   start never changes the fence of a later start.
-* A full /run prevents no start. The fence then stands until the restart that the warning
-  etcd-unguarded asks for.
+* A full /run prevents no start. An empty file then stands for a fence that does not move, but
+  still goes when etcd serves.
 """
 
 from collections.abc import Mapping
@@ -24,7 +24,7 @@ from keel.mesh.node import store
 from keel.mesh.wireguard import peer_fence
 from keel.ports import Host
 from keel.ports.local_etcd import DataProgress
-from keel.results.errors import EtcdError
+from keel.results.errors import DiskTrouble, EtcdError
 from keel.results.remedy import join_names
 from keel.values.record_types import replace
 from keel.values.types import LOCALHOST, Nonce, SigningKey
@@ -39,8 +39,8 @@ class Fence(peer_fence.Stored, frozen=True, kw_only=True):
     start: Nonce
     cluster_id: int
     member_id: int
+    own: Log
     known: Known = Known()
-    witnesses: tuple[SigningKey, ...] = ()  # of the entries that this voter lacks
 
 
 def load(host: Host) -> Fence | None:
@@ -53,10 +53,13 @@ def before_start(host: Host, data: DataProgress | None, logs: Mapping[SigningKey
         if data is None:
             peer_fence.remove(host)
             return
-        fence = Fence(start=host.nonce(), cluster_id=data.cluster_id, member_id=data.member_id)
+        own = log_reports.as_log(log_reports.as_report(data))
+        fence = Fence(
+            start=host.nonce(), cluster_id=data.cluster_id, member_id=data.member_id, own=own
+        )
         if (previous := load(host)) and previous.member_id == data.member_id:
             fence = replace(fence, known=Known(committed=previous.known.committed))
-        _update(host, fence, Entry(index=data.end, term=data.end_term), logs)
+        _update(host, fence, logs)
 
 
 def refresh(host: Host) -> None:
@@ -64,31 +67,45 @@ def refresh(host: Host) -> None:
     if (fence := load(host)) is None or not awaits_leader(host):
         return
     own = log_reports.ask_worker(host)
-    if own.member_id != fence.member_id or own.end is None:
+    if own.member_id != fence.member_id:
         return
     capable = [member for member in store.others(store.require(host)) if member.capable]
     logs, _ = log_reports.collect(host, own, fence.cluster_id, capable)
     with peer_fence.locked(host):
         if (current := load(host)) and current.start == fence.start:
-            _update(host, current, Entry(index=own.end, term=own.end_term), logs)
+            _update(host, replace(current, own=log_reports.as_log(own)), logs)
+
+
+def note_end(host: Host, member: SigningKey, end: Entry) -> None:
+    """A starting member states its log in its request, even if its channel answers nobody."""
+    if load(host) is None:
+        return
+    with peer_fence.locked(host):
+        if (fence := load(host)) and fence.known.ends.get(member) != end:
+            _update(host, fence, {member: Log(end=end)})
 
 
 def lift(host: Host) -> None:
     """Remove the fence if this node's etcd serves."""
-    if (fence := load(host)) is None:
+    if not host.files.exists(host.paths.fence):
         return
+    start = _start(host)
     local = local_status.ask_local(host)
     if local.status is None and not local.requires_auth:
         return
     with peer_fence.locked(host):
-        if (current := load(host)) and current.start == fence.start:
+        if _start(host) == start:
             peer_fence.remove(host)
 
 
-def witnesses(host: Host) -> str:
-    """Return the names of the members that have reported entries which this voter lacks."""
+def _start(host: Host) -> Nonce | None:
+    return fence.start if (fence := load(host)) else None
+
+
+def witnesses(host: Host) -> frozenset[SigningKey]:
+    """Return the members that have reported entries which this voter lacks."""
     fence = load(host)
-    return join_names(map(store.require(host).name_of, fence.witnesses)) if fence else ""
+    return frozenset(fence_policy.missing(fence.own, fence.known) if fence else ())
 
 
 def awaits_leader(host: Host) -> bool:
@@ -99,20 +116,21 @@ def awaits_leader(host: Host) -> bool:
     return False
 
 
-def _update(host: Host, fence: Fence, own_end: Entry, logs: Mapping[SigningKey, Log]) -> None:
+def _update(host: Host, fence: Fence, logs: Mapping[SigningKey, Log]) -> None:
     node = store.require(host)
     others = {member.key: member.address for member in store.others(node)}
     known = fence_policy.learn(fence.known, logs, others)
-    keys = fence_policy.inside(own_end, known)
+    keys = fence_policy.inside(fence.own, known)
     inside = None
     if keys is None:
         peer_fence.delete_table(host)
     else:
         inside = (node.address, *(others[key] for key in sorted(keys & others.keys())))
         peer_fence.load(host, node.prefix, inside)
-    lacked = tuple(sorted(fence_policy.missing(own_end, known)))
-    updated = replace(fence, known=known, inside=inside, witnesses=lacked)
-    store.save_optional(host, host.paths.fence, updated)
-    if lacked and inside != fence.inside:
-        names = join_names(map(node.name_of, lacked))
+    if inside and inside != fence.inside:
+        names = join_names(map(node.name_of, fence_policy.missing(fence.own, known)))
         host.console.say(f"etcd talks only to the members that have the newer writes of {names}.")
+    try:
+        host.save(host.paths.fence, replace(fence, known=known, inside=inside))
+    except DiskTrouble:
+        store.save_optional(host, host.paths.fence, b"")  # This needs no space.

@@ -14,6 +14,8 @@ Invariants:
 * The rule counts no voters and compares no times.
 * A *witness* is a member that has reported a committed entry. That entry counts until the witness
   reports that it no longer has the entry, or is removed from the mesh. Silence changes nothing.
+* A voter lacks no entry up to its own commit index. Another entry at such an index is from a lost
+  history, which no fence could save.
 * A voter passes on the newest such entry. So a witness counts for the voters that cannot reach it.
 * A member is inside the fence only if its last report had every entry that this voter lacks. A
   member that has not reported since this start is outside.
@@ -42,7 +44,7 @@ class Entry(Struct, frozen=True, kw_only=True):
         return (self.term, self.index) >= (other.term, other.index)
 
 
-NOTHING = Entry(index=0, term=0)
+NOTHING = Entry(index=0)
 
 
 class Log(Struct, frozen=True, kw_only=True):
@@ -79,17 +81,24 @@ def learn(known: Known, logs: Mapping[SigningKey, Log], others: Collection[Signi
 
 
 def _later(one: Entry, other: Entry) -> Entry:
-    return one if one.index > other.index else other
+    """Terms only rise in a log, so the term of either entry is a lower bound for the later one."""
+    return Entry(
+        index=max(one.index, other.index), term=max(one.term or 0, other.term or 0) or None
+    )
 
 
-def missing(own_end: Entry, known: Known) -> dict[SigningKey, Entry]:
+def missing(own: Log, known: Known) -> dict[SigningKey, Entry]:
     """Return the committed entries that this voter lacks, by witness."""
-    return {key: entry for key, entry in known.committed.items() if not own_end.includes(entry)}
+    return {
+        key: entry
+        for key, entry in known.committed.items()
+        if entry.index > own.committed.index and not own.end.includes(entry)
+    }
 
 
-def inside(own_end: Entry, known: Known) -> frozenset[SigningKey] | None:
+def inside(own: Log, known: Known) -> frozenset[SigningKey] | None:
     """Return the members to which this voter may talk, or None if it needs no fence."""
-    lacked = missing(own_end, known).values()
+    lacked = missing(own, known).values()
     if not lacked:
         return None
     return frozenset(key for key, end in known.ends.items() if all(map(end.includes, lacked)))

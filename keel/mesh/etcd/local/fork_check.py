@@ -27,6 +27,7 @@ from keel.ports import Host
 from keel.ports.etcd import EtcdApi
 from keel.ports.local_etcd import DataProgress
 from keel.ports.parallel import in_parallel
+from keel.results import rule_names
 from keel.results.errors import EtcdError, KeelError, Refused
 
 
@@ -54,7 +55,7 @@ def check_start(host: Host, data: DataProgress, with_leader: Sequence[IPv6Addres
         with suppress(KeelError):  # The timer runs the tend too.
             units.trigger_tend(host)
         raise Refused(
-            "start-diverged",
+            rule_names.START_DIVERGED,
             "cannot start etcd: the other voters have gone on without writes that this member has",
             "keel now saves this member's data. Make sure that this node can reach the other"
             " voters, and follow the hint of `keel mesh status` in a minute",

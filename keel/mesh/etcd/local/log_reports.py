@@ -4,6 +4,7 @@ keel.mesh.etcd.local.fence_policy has the rule that these reports serve.
 
 Invariants:
 * A member reports from its disk. So it is a witness while it boots, and while its etcd is stopped.
+* A member whose cluster has gone on without its writes reports no log.
 * (R1) A member that has just responded may be the only witness. Before a start, a request to such
   a member is repeated after a timeout, unless the member's etcd answers in its place.
 * (R2) The voter that asks may just have delivered the proof that this disk was restored. If etcd
@@ -16,9 +17,9 @@ from functools import partial
 from msgspec import Struct
 
 from keel.formats import codec
-from keel.mesh.channel import rpc, silence
+from keel.mesh.channel import rpc
 from keel.mesh.channel.worker_api import MAX_ANSWER_BYTES, WorkerRequest
-from keel.mesh.etcd.local import disk_age, status as local_status
+from keel.mesh.etcd.local import disk_age, start_verdict, status as local_status
 from keel.mesh.etcd.local.fence_policy import UNLIMITED, Entry, Log
 from keel.mesh.etcdmsg import PROBE_SECONDS
 from keel.mesh.membership.members import Member, list_names
@@ -91,7 +92,7 @@ def collect_before_start(
     """Return the logs of the members that run (R1). A channel that hangs is not asked again."""
     logs = _ask_etcds(host, data.cluster_id, hanging)
     for _ in attempts(host.clock, ASK_SECONDS, pause=1.0):
-        found, responding = collect(host, _as_report(data), data.cluster_id, responding)
+        found, responding = collect(host, as_report(data), data.cluster_id, responding)
         logs |= found
         if not responding:
             break
@@ -106,9 +107,17 @@ def collect(
     request = AskLogEnd(member_id=own.member_id, end=own.end or 0, end_term=own.end_term)
     requests, node = dict.fromkeys(members, request), store.require(host)
     replies = rpc.call_all(host, node, requests, LOG_END, LogReport, timeout_seconds=PROBE_SECONDS)
-    logs = {member.key: _as_log(report, own) for member, report in rpc.bodies(replies).items()}
-    logs |= _ask_etcds(host, cluster_id, [one for one in members if one.key not in logs])
+    logs = {
+        member.key: as_log(report) if _is_of_one_cluster(report, own) else Log()
+        for member, report in rpc.bodies(replies).items()
+    }
+    failed = [one for one in members if one.key not in logs and not _is_dead(replies[one])]
+    logs |= _ask_etcds(host, cluster_id, failed)
     return logs, [one for one in members if one.key not in logs and _is_slow(replies[one])]
+
+
+def _is_dead(reply: object) -> bool:
+    return isinstance(reply, PeerError) and reply.shut
 
 
 def _is_slow(reply: object) -> bool:
@@ -118,10 +127,12 @@ def _is_slow(reply: object) -> bool:
     return reply.reason in (*rule_names.NO_RESPONSE, rule_names.CHANNEL_BUSY)
 
 
-def _as_log(report: LogReport, own: LogReport) -> Log:
+def _is_of_one_cluster(one: LogReport, other: LogReport) -> bool:
     """A reset gives every member a new ID, so the data of an earlier cluster shares none."""
-    if {own.member_id, *own.voters}.isdisjoint({report.member_id, *report.voters}):
-        return Log()
+    return not {one.member_id, *one.voters}.isdisjoint({other.member_id, *other.voters})
+
+
+def as_log(report: LogReport) -> Log:
     told = report.witness
     return Log(
         end=Entry(index=UNLIMITED if report.end is None else report.end, term=report.end_term),
@@ -136,8 +147,7 @@ def _committed(report: LogReport | Witness) -> Entry:
 
 
 def _ask_etcds(host: Host, cluster_id: int, members: Collection[Member]) -> dict[SigningKey, Log]:
-    running = [member for member in members if not silence.was_silent(host, member.address)]
-    logs = in_parallel(partial(_ask_etcd, host, cluster_id), running)
+    logs = in_parallel(partial(_ask_etcd, host, cluster_id), members)
     return {member.key: log for member, log in logs.items() if log}
 
 
@@ -161,20 +171,21 @@ def ask_worker(host: Host) -> LogReport:
 
 def report_from_disk(host: Host) -> LogReport:
     """The worker's part."""
-    data = host.overlay.data_progress()
-    if data is None:
+    data, unit = host.overlay.data_progress(), host.units.state(ETCD_UNIT)
+    verdict = start_verdict.load(host, unit)
+    if data is None or (verdict and verdict.rule == rule_names.START_DIVERGED):
         return LogReport()
-    is_running = bool(host.units.state(ETCD_UNIT).main_pid)
+    is_running = bool(unit.main_pid)
     is_restored = disk_age.is_restored(host, store.load(host))
     if is_restored and is_running and _waits_for_quorum(host):
         # The voter that asks must not find this etcd running (R2).
         host.console.say("etcd: stopping etcd, because this disk was restored")
         host.units.stop(ETCD_UNIT)
         is_running = False
-    return replace(_as_report(data), is_running=is_running, is_restored=is_restored)
+    return replace(as_report(data), is_running=is_running, is_restored=is_restored)
 
 
-def _as_report(data: DataProgress) -> LogReport:
+def as_report(data: DataProgress) -> LogReport:
     return LogReport(
         member_id=EtcdMemberId(data.member_id),
         commit=data.applied,

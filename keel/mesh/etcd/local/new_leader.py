@@ -5,27 +5,38 @@ follower's etcd exits at the first heartbeat. A new leader remembers nothing, an
 again. No API shows what a leader remembers, so only that exit reveals the restore.
 """
 
-from collections.abc import Mapping
+from collections.abc import Collection
+from functools import partial
 
 from keel.mesh.etcd.local import failure
-from keel.mesh.etcdstate.learnerlog import EtcdHealth
+from keel.mesh.etcdmsg import PROBE_SECONDS
 from keel.mesh.membership.members import Member
 from keel.ports import Host, UnitState
+from keel.ports.etcd import EtcdStatus
+from keel.ports.parallel import in_parallel
 from keel.results.errors import EtcdError
 
 
-def move_if_needed(
-    host: Host, unit: UnitState, responding: Mapping[Member, EtcdHealth | None]
-) -> None:
+def move_if_needed(host: Host, unit: UnitState, running: Collection[Member]) -> None:
     """For the start guard. A leader without another serving voter steps down by itself."""
-    serving = {member: etcd for member, etcd in responding.items() if etcd and etcd.leader}
+    if not failure.has_gone_back(host, unit):
+        return
+    statuses = in_parallel(partial(_status, host), running)
+    serving = {member: etcd for member, etcd in statuses.items() if etcd and etcd.leader}
     leaders = [member for member, etcd in serving.items() if etcd.leader == etcd.member_id]
     voters = [member for member, etcd in serving.items() if not (etcd.learner or member in leaders)]
-    if not (leaders and voters and failure.has_gone_back(host, unit)):
+    if not (leaders and voters):
         return
-    successor = max(voters, key=lambda member: serving[member].commit)
+    successor = max(voters, key=lambda member: serving[member].applied_index)
     host.console.say(f"This node's data has gone back in time, so {successor.display} must lead.")
     try:
         host.etcd_at(leaders[0].address).move_leader(serving[successor].member_id)
     except EtcdError as error:  # etcd exits again, and the next start repeats the transfer.
         host.console.say(f"Failed to transfer the leadership: {error.summary()}")
+
+
+def _status(host: Host, member: Member) -> EtcdStatus | None:
+    try:
+        return host.etcd_at(member.address).status(timeout_seconds=PROBE_SECONDS)
+    except EtcdError:
+        return None

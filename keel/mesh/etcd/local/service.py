@@ -34,6 +34,7 @@ from keel.ports.etcd import EtcdStatus
 from keel.ports.local_etcd import DataState
 from keel.results.errors import Refused
 from keel.results.outcome import Plan, Waiting
+from keel.results.remedy import join_names
 from keel.spec import etcd_overrides
 from keel.spec.model import Etcd, Overlay, Spec, Switch
 from keel.values.record_types import replace
@@ -90,7 +91,7 @@ def plan(state: State, own: LocalStatus | None = None, unit: UnitState | None = 
         marker=files.load_marker(host),
         identity=host.overlay.data_identity() if is_down else None,
         refusal=_refusal(host, unit, is_lasting=is_formed or bool(failing)) if is_down else None,
-        witnesses=fence.witnesses(host) if is_down else "",
+        witnesses=join_names(map(node.name_of, fence.witnesses(host))) if is_down else "",
         files_current=all(host.overlay.laid(name) == raw for name, raw in wanted.items()),
         drop_in_current=host.files.read(host.paths.etcd_drop_in) == drop_in,
         unit=local_plan.Unit(

@@ -31,7 +31,7 @@ from contextlib import suppress
 from functools import partial
 from ipaddress import IPv6Address
 
-from msgspec import Struct, field
+from msgspec import Struct
 
 from keel.formats import codec
 from keel.mesh import etcdconf
@@ -58,7 +58,6 @@ from keel.mesh.etcdmsg import ClusterRecord, savereceived, verifygrants
 from keel.mesh.etcdpki import Credential, bundle, chain, encode_credential
 from keel.mesh.etcdpki.profile import CertificateKind
 from keel.mesh.etcdstate import Cluster, RecordState, Stage, files, matches
-from keel.mesh.etcdstate.learnerlog import EtcdHealth
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import Member
 from keel.mesh.node import store, unit_quota
@@ -93,8 +92,7 @@ class PeerReport(Struct, frozen=True, kw_only=True):
     is_cut_off: bool = False  # no member has answered; a refusal is no answer
     may_serve: tuple[IPv6Address, ...] = ()  # the members whose etcd may run; the likeliest first
     with_leader: tuple[IPv6Address, ...] = ()  # the leader first
-    responding: Mapping[Member, EtcdHealth | None] = field(default_factory=dict)
-    """The members that can run etcd and were not silent, with the status that each has reported."""
+    responding: tuple[Member, ...] = ()  # the members that can run etcd, and were not silent
     hanging: tuple[Member, ...] = ()  # the machines that run, although their channel sends nothing
     silent: tuple[IPv6Address, ...] = ()  # the members that can run etcd, if none of them replied
 
@@ -165,7 +163,7 @@ def _prepare(
         check_quota()
     if not is_running:
         fence.before_start(host, data, logs)
-        new_leader.move_if_needed(host, unit, report.responding)
+        new_leader.move_if_needed(host, unit, (*report.responding, *report.hanging))
     if allowed.marker is not None:
         host.files.make_dir(host.paths.etcd_marker.parent, mode=0o700, owner="etcd")
         host.save(host.paths.etcd_marker, allowed.marker)

@@ -235,6 +235,9 @@ def _why_down(mesh: MeshReport, etcd: EtcdReport) -> Problem:
         remedy = "run `systemctl unmask etcd`, then `keel mesh etcd tend`"
         return warn(Code.ETCD_DOWN, detail="etcd.service is masked", remedy=remedy)
     if wait := next((wait for wait in etcd.waiting if wait.remedy), None):
+        if wait.what == local_plan.A_LEADER and etcd.starting:  # usual after a power cut
+            text = f"etcd on this node is starting: {wait.why}"
+            return replace(warn(Code.ETCD_STARTING, remedy=wait.remedy), text=text)
         return warn(Code.ETCD_DOWN, detail=wait.why, remedy=wait.remedy, reason=etcd.obstacle)
     if etcd.start_overdue:
         detail = "its start has lasted more than ten minutes, and no copy of the data progresses"

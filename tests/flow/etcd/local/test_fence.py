@@ -12,12 +12,10 @@ from keel.mesh.etcd.errors import GrpcCode
 from keel.mesh.etcd.local import fence, log_reports
 from keel.mesh.etcd.local.log_reports import AskLogEnd, LogReport
 from keel.mesh.handlers.log_end import TURN_SECONDS
-from keel.mesh.membership.records import FENCE, LOG_END, VERSIONS
-from keel.mesh.node import store
+from keel.mesh.membership.records import LOG_END
 from keel.ports import Completed
 from keel.ports.units import UnitFailure
 from keel.results.errors import EtcdError
-from keel.values.record_types import replace
 from keel.values.types import LOCALHOST
 from tests.fakes import raftlog
 from tests.fakes.etcd import UNIT, USERS_ENABLED, FakeGateway
@@ -108,15 +106,55 @@ def test_a_voter_that_lacks_nothing_has_no_fence(three):
     assert inside(three, "c") is None
 
 
-def test_a_member_that_has_caught_up_is_let_in(gone_back):
-    boot_both(gone_back)
-    gone_back.net.cut("a", "c")
-    start_a(gone_back)
-    gone_back.etcd.processes.pop("c")  # Its disk stays behind.
-    gone_back.etcd.write_logs()
-    gone_back.net.nodes["a"].power_off()
-    gone_back.net.nodes["c"].units.restart(UNIT)
-    assert serving(gone_back) == "bc"
+def lag_c(world):
+    """c misses a write, and no etcd runs. a's etcd stays down."""
+    world.net.nodes["c"].units.stop(UNIT)
+    world.host("a").etcd_at(LOCALHOST).put(b"app/key", b"acknowledged")
+    world.etcd.write_logs()
+    for name in "ab":
+        world.net.nodes[name].units.stop(UNIT)
+    world.net.nodes["a"].units.unit(UNIT).masked = True
+
+
+def test_a_member_that_was_silent_is_let_in(three):
+    lag_c(three)
+    three.net.cut("b", "c")
+    for name in "bc":
+        three.net.nodes[name].units.start(UNIT)
+    three.net.heal()
+    assert (inside(three, "c"), serving(three)) == ("a", "")
+    fence.refresh(three.host("c"))
+    assert (inside(three, "c"), serving(three)) == ("ab", "bc")
+
+
+def test_a_member_with_a_broken_channel_is_let_in_when_it_asks(three):
+    lag_c(three)
+    three.net.closed.add("b")
+    for name in "cb":
+        three.net.nodes[name].units.start(UNIT)
+    assert serving(three) == "bc"
+
+
+def test_a_voter_that_only_lags_makes_no_reset_necessary(three):
+    lag_c(three)
+    three.net.nodes["b"].power_off()
+    three.net.nodes["c"].units.start(UNIT)
+    refused = document(three, "a", "mesh etcd reset --dry-run --dead b")[1]["refused"]
+    assert refused["rule"] == "reset-has-quorum"
+
+
+@pytest.mark.parametrize("lost_writes", [0, 50])
+def test_a_member_with_a_lost_history_separates_nobody(three, lost_writes):
+    cluster, a = three.etcd.processes["a"].cluster, three.net.nodes["a"]
+    cluster.term, cluster.index = cluster.term + 3, cluster.index + lost_writes
+    three.etcd.write_logs()
+    a.units.stop(UNIT)
+    cluster.term, cluster.index = cluster.term - 3, cluster.index - lost_writes + 20
+    three.etcd.write_logs()
+    if lost_writes:  # Only a's guard can tell this log from a newer one.
+        a.units.start(UNIT)
+    three.net.nodes["b"].units.restart(UNIT)
+    assert (inside(three, "b"), "c" in serving(three)) == (None, True)
 
 
 @pytest.mark.parametrize("deposed", ["b", "c"])
@@ -173,9 +211,14 @@ def test_a_full_run_directory_keeps_neither_the_fence_nor_etcd_down(gone_back):
     gone_back.net.nodes["c"].units.disable(UNIT)
     boot_both(gone_back)
     node = gone_back.net.nodes["c"]
-    node.disk.refuse = lambda step: errno.ENOSPC if "fence.json" in step.path else None
+    node.disk.refuse = lambda step: (
+        errno.ENOSPC if step.data and step.path.startswith("run") else None
+    )
     node.units.start(UNIT)
     assert ("c" in gone_back.etcd.processes, inside(gone_back, "c")) == (True, "a")
+    start_a(gone_back)
+    gone_back.keep_fence("c")
+    assert inside(gone_back, "c") is None
 
 
 def test_etcd_does_not_start_without_its_fence(gone_back):
@@ -201,6 +244,8 @@ def test_a_dead_witness_is_replaced(gone_back):
     gone_back.timers(*"bc", rounds=2)
     assert serving(gone_back) == ""
     assert "keel mesh replace a" in json.dumps(warned(gone_back, "b"))
+    resets = (document(gone_back, name, "mesh etcd reset --dry-run --dead a")[1] for name in "bc")
+    assert all("keel mesh replace a" in one["refused"]["remedy"] for one in resets)
     replace_kit.replace(gone_back, "b", "a")
     replace_kit.until_voters(gone_back, "bc")
     assert (serving(gone_back), inside(gone_back, "b"), inside(gone_back, "c")) == (
@@ -305,15 +350,9 @@ def earlier_than(world, name):
     return [gap.member_id for gap in report.earlier]
 
 
-def test_voters_are_queued_only_beside_the_previous_release(gone_back):
+def test_voters_of_the_previous_release_get_their_turns(gone_back):
     boot_both(gone_back)
-    assert (earlier_than(gone_back, "b"), earlier_than(gone_back, "c")) == ([], [])
-    record = gone_back.member("c", "c").self_record
-    versions = tuple(one for one in VERSIONS if not one.startswith(FENCE))
-    older = replace(record, versions=versions, counter=record.counter + 9)
-    sealed = gone_back.loaded("c").seal("self", older)
-    store.merge_into(gone_back.host("a"), gone_back.loaded("a"), [sealed])
     b = gone_back.etcd.processes["b"].member
-    assert [earlier_than(gone_back, name) for name in "bcb"] == [[], [b], []]
+    assert [earlier_than(gone_back, name) for name in "cbc"] == [[b], [], [b]]
     gone_back.net.clock.leap(TURN_SECONDS)
     assert earlier_than(gone_back, "c") == []
