@@ -360,13 +360,13 @@ class FakeEtcd:
             (data / "member/snap").mkdir(exist_ok=True)
             (data / "member/snap/db").write_bytes(_database(cluster))
 
-    def send_database(self, name: str) -> None:
+    def send_database(self, name: str, *, term: int = 0) -> None:
         """The leader replaces the database of a member whose files have been written."""
         process = self.processes[name]
         cluster, paths = process.cluster, process.node.paths
         log, voters = paths.etcd_log / "1.wal", [one.id for one in cluster.voters()]
         copy = raftlog.with_copy(
-            log.read_bytes(), voters=voters, term=cluster.term, index=cluster.index
+            log.read_bytes(), voters=voters, term=term or cluster.term, index=cluster.index
         )
         log.write_bytes(copy)
         # etcd stores the new index in the old database too, when it closes that.
@@ -644,6 +644,10 @@ class FakeEtcd:
         """The keys that a snapshot of this member has."""
         return process.cluster
 
+    def data_at(self, cluster: Cluster, revision: int) -> dict[bytes, bytes] | None:
+        """The keys at a revision, or None if it is compacted. simulation/forks.py has a history."""
+        return cluster.data if revision >= cluster.revision else None
+
     def is_stuck(self, _process: Process) -> bool:
         """Whether it completes no write, although it hears a leader."""
         return False
@@ -915,15 +919,16 @@ class FakeGateway:
         return FakeKeys(process.cluster).count_keys(revision=revision)
 
     def read_key(self, key: bytes, *, revision: int = 0, timeout_seconds: float) -> KeyRead:
-        """The fake keeps no history. Every key counts as written at the newest revision."""
+        """Every key counts as written at the revision that is read."""
         process = self._led(timeout_seconds)
         cluster, wrong = process.cluster, self._world.wrong.get(process.node.name, {})
-        if 0 < revision < cluster.revision:
+        revision = min(revision or cluster.revision, cluster.revision)
+        if (data := self._world.data_at(cluster, revision)) is None:
             raise EtcdError(GrpcCode.OUT_OF_RANGE, "mvcc: required revision has been compacted")
         found = None
-        if key in cluster.data:
-            value, lease = wrong.get(key, cluster.data[key]), cluster.leased.get(key, 0)
-            found = StoredKey(key=key, value=value, lease=lease, mod_revision=cluster.revision)
+        if key in data:
+            value, lease = wrong.get(key, data[key]), cluster.leased.get(key, 0)
+            found = StoredKey(key=key, value=value, lease=lease, mod_revision=revision)
         return KeyRead(
             found=found, cluster_id=cluster.id, term=cluster.term, revision=cluster.revision
         )

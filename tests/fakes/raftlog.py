@@ -59,6 +59,17 @@ def with_copy(raw: bytes, *, voters: Sequence[int], term: int, index: int) -> by
     return raw[: log.end] + file_of(records, log.seed)[0]
 
 
+def continued(raw: bytes, *, voters: Sequence[int], entries: Sequence[tuple[int, int]]) -> bytes:
+    """The file with further entries, each a term and an index. All but the last are committed."""
+    log, (term, index) = read((), io.BytesIO(raw)), entries[-1]
+    records = [
+        (SNAPSHOT, message([(1, 1), (2, 1), (3, message([(1, one) for one in voters]))])),
+        *((ENTRY, message([(2, of), (3, at)])) for of, at in entries),
+        (STATE, message([(1, term), (3, index - 1)])),
+    ]
+    return raw[: log.end] + file_of(records, log.seed)[0]
+
+
 def _varint(value: int) -> bytes:
     raw = b""
     while value > 127:

@@ -6,11 +6,14 @@ The sequence:
     fault_choice.py  draws the faults of disks, clocks and slow links
     steps.py         carries out one step, and describes the format of a sequence
     expectations.py  the `expect` lines of a stored sequence
+    mechanisms.py    shows that a stored sequence fails without each mechanism for diverged data
 
 The world:
     site.py          the machines, their timers, and typing a command
     disks.py         disks that go back in time, or hang
     votes.py         a voter that has forgotten a part of its log
+    forks.py         a member that has entries which its cluster has lost
+    damage.py        a member whose data is corrupt
     clones.py        a copy of a running machine
     clocks.py        wrong clocks
     timeouts.py      requests that time out

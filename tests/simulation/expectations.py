@@ -6,6 +6,7 @@
     expect typed b LINE       the command has succeeded on b, or on `any` machine
     expect quorum             the newest cluster has a leader
     expect key KEY            the cluster that serves has this key
+    expect saved b KEY        a snapshot on b has the value of this key that the cluster has lost
     expect clusters 2         so many clusters have had a leader. Each reset adds one
     expect members abd        these machines are the members
     expect voters ab          these machines run the voters of the newest cluster
@@ -52,6 +53,9 @@ def _observe(site, words):
         case ["key", key]:
             keys = site.serving_cluster().data if site.serving_cluster() else {}
             return key.encode() in keys, sorted(keys)
+        case ["saved", machine, key]:
+            files = site.writes.forks.files_with_lost(site.nodes[machine], key.encode())
+            return bool(files), files
         case [fact, wanted]:
             return _fact(site, fact) == wanted, _fact(site, fact)
     raise ValueError(f"unknown expectation: {words}")

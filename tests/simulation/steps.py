@@ -41,6 +41,12 @@ A sequence has one step on each line, and begins with `start`. Comments begin wi
     wait 60           let so many seconds pass. `hours 2` and `days 20` do the same
     put KEY           overwrite a key in etcd
     delete KEY        delete a key in etcd
+    put-off b KEY     overwrite a key, and cut b's power when only its log has that write
+    busy 150          programs add so many entries to etcd's log
+    compact           etcd drops all earlier revisions
+    watch b           b's channel watches etcd's leader for twenty seconds
+    damage b          b's etcd has wrong values, until its data is replaced
+    alarm             etcd's check finds such damage, and raises its alarm once
     follow b          the operator follows the advice of b's status, while all faults last
     expel a b         the operator removes the stolen a on b, and types what that command prints
     repair            the operator repairs everything. This also happens at the end
@@ -56,8 +62,10 @@ import shutil
 from contextlib import contextmanager
 from ipaddress import IPv4Address
 
+from keel.mesh.etcd.errors import NAMELESS
+from keel.mesh.etcd.local.leader_watch import LeaderWatch
 from tests.fakes.etcd import UNIT as ETCD_UNIT
-from tests.simulation import clones, copies, expectations, packages, space
+from tests.simulation import clones, copies, damage, expectations, packages, space
 from tests.simulation.fault import Fault
 from tests.simulation.operator import ALERTS
 from tests.simulation.site import PLAYED_SECONDS, Kill
@@ -217,6 +225,33 @@ class Steps:
 
     def _delete(self, key):
         _require(self._site.writes.write(key.encode(), deletes=True))
+
+    def _put_off(self, machine, key):
+        site = self._site
+        _require(machine in site.running_members() and site.served_cluster(machine))
+        _require(site.writes.forks.cut_power_before_apply(site, machine, key.encode()))
+
+    def _busy(self, entries):
+        _require(self._site.serving_cluster())
+        self._site.serving_cluster().index += int(entries)
+
+    def _compact(self):
+        self._site.writes.forks.compact()
+
+    def _watch(self, machine):
+        _require(machine in self._site.running_members())
+        watch = LeaderWatch(self._site.nodes[machine].host)
+        for _ in range(20):
+            self._site.clock.sleep(1)
+            watch.check()
+
+    def _damage(self, machine):
+        _require(machine in self._site.world.etcd.processes)
+        damage.spoil(self._site.world.etcd, machine)
+
+    def _alarm(self):
+        _require(self._site.serving_cluster())
+        self._site.serving_cluster().alarms.add(NAMELESS)
 
     # --- the operator
 
