@@ -49,6 +49,8 @@ class Paths:
         """The envelope of the mesh's first record. Exists while this node is in a mesh."""
         self.key_due = self.mesh / "recovery-key-due"
         """Exists from before the genesis until `keel mesh create` has made the recovery key."""
+        self.key_file_note = self.mesh / "recovery-key-file.json"
+        """Where this node has written the recovery key (keel.mesh.node.key_file)."""
         self.roster = self.mesh / "roster"
         """A directory with one file for each signed record, named by the record's hash."""
         self.trust = self.mesh / "trust.json"

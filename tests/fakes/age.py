@@ -6,6 +6,7 @@ import hashlib
 from pathlib import Path
 
 from keel.mesh.membership.key_pairs import seal, unseal, wg_pair
+from keel.mesh.node import key_file as node_key_file, launcher
 from keel.ports import Completed, Random
 from keel.results.errors import BadSignature
 from keel.spec import recipient
@@ -15,6 +16,19 @@ from tests.fakes.machine import Call
 MAGIC = b"age-encryption.org/v1\n"
 PRIVATE = "AGE-SECRET-KEY-1"
 ALPHABET = "qpzry9x8gf2tvdw0s3jn54khce6mua7l"
+LOOK = launcher.command_line(
+    ("/bin/sh", "-c", node_key_file.COUNT),
+    description=node_key_file.DESCRIPTION,
+    seconds=node_key_file.LOOK_SECONDS,
+    options=("--pipe",),
+)
+"""The start of the command with which keel looks for the file of the recovery key."""
+
+
+def look(call: Call) -> bytes:
+    *_, path, public_key = (word.replace("$$", "$") for word in call.argv)
+    lines = Path(path).read_bytes().splitlines() if Path(path).is_file() else []
+    return b"%d\n" % sum(public_key.encode() in line for line in lines)
 
 
 def key_file(seed: bytes) -> bytes:

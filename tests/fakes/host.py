@@ -101,6 +101,7 @@ class FakeNode:
         for verb in ("mask", "unmask"):
             self.proc.answers["systemctl", verb] = self.units.mask
         self.proc.answers["systemd-run", "--no-block"] = self.units.run_in_background
+        self.proc.answers[age.LOOK] = age.look
         self.proc.answers["age",] = age.age
         self.proc.answers["age-keygen",] = partial(age.keygen, self.random)
         self.proc.answers["nft", "-f"] = self._load_rules

@@ -94,7 +94,7 @@ CAUSES = {
     "rotation-waits": ("monitoring/test_warning_causes", "a member is off during a rotation"),
     "signer-lost": ("warnings_etcd", "the signer is switched off and removed"),
     "signer-moved": ("etcd/signer/test_move_and_replace", "a replaced signer boots again"),
-    "signer-unexported": ("etcd/signer/test_move_and_replace", "eight days pass without a key"),
+    "signer-unexported": ("recovery/test_key_file", "the key is left on the founder"),
     "site-cut-off": ("home_outage", "the internet of two members fails"),
     "site-offline": ("home_outage", "the internet of two other members fails"),
     "snapshot-copy-unencrypted": ("etcd/backup/test_copies", "a recipient is added after a copy"),

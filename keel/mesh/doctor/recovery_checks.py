@@ -19,16 +19,9 @@ OLD_COPY = timedelta(days=2)  # A member takes a snapshot every day.
 
 
 def recovery_key(recovery: RecoverySummary) -> Check:
-    """If a key does not work for longer than a few minutes, `recovery-outdated` is the finding."""
-    if recovery.recipient is not None:
-        detail = "ready" if recovery.recoverable else f"not ready, because {recovery.why}"
-        return Check(Topic.RECOVERY_KEY, detail, is_known=recovery.recoverable)
-    found = finding(
-        Code.RECOVERY_KEY_MISSING,
-        "the list of members names no recovery key",
-        remedy=recovery.remedy or "",
-    )
-    return Check(Topic.RECOVERY_KEY, "the mesh has no recovery key", (found,))
+    """The findings are the warnings of the status, which may come some minutes later."""
+    detail = "ready" if recovery.recoverable else f"not ready, because {recovery.why}"
+    return Check(Topic.RECOVERY_KEY, detail, is_known=recovery.recoverable)
 
 
 def own_copies(

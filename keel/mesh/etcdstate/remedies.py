@@ -7,6 +7,9 @@ from keel.mesh.node.snapshot import Node
 from keel.results.remedy import Case, Place, Remedy, run, when
 from keel.values.types import SigningKey
 
+VOTING = '"Voting out a dead senior member" in docs/reference-recovery.md'
+NEW_MESH = '"Moving the data into a new mesh" in docs/reference-recovery.md'
+
 
 def trust_signer(name: str) -> Remedy:
     """Return the remedy for a node that cannot verify that this member is the signer."""
@@ -22,16 +25,23 @@ def add_key(node: Node, why: str = "to add a recovery key") -> Remedy:
     return run("keel mesh recovery-key FILE", why, on=on)
 
 
-def with_key(node: Node, steps: Remedy, gone: Collection[SigningKey]) -> Remedy:
+def with_key(
+    node: Node, steps: Remedy, gone: Collection[SigningKey], *, is_theft: bool = False
+) -> Remedy:
     """Return steps that need the recovery key, because the members `gone` are lost or stolen."""
     adding = add_key(node)
     if not adding or (senior := record_builder.senior_member(node.roster)) not in gone:
         return Remedy.of(adding, steps)
     name = node.name_of(senior)
+    survivors = [member for member in node.view.members if member.key not in gone]
+    # A thief could outvote the members while they run a release that counts votes.
+    can_vote = not is_theft and 2 * len(survivors) > len(node.view.members)
     return Remedy.of(
         f"the mesh has no recovery key, and only {name} can add one",
         when(Case.TRUSTED, [name], adding),
-        'otherwise see "Moving the data into a new mesh" in docs/reference-recovery.md',
+        f"otherwise see {VOTING}. The last resort is {NEW_MESH}"
+        if can_vote
+        else f"otherwise see {NEW_MESH}",
     )
 
 

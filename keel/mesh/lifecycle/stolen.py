@@ -55,7 +55,7 @@ def without_key(node: Node, text: str) -> Refused:
     return Refused(
         "stolen-needs-key",
         "--stolen needs the recovery key",
-        with_key(node, removal, [stolen] if stolen else []),
+        with_key(node, removal, [stolen] if stolen else [], is_theft=True),
     )
 
 

@@ -21,6 +21,7 @@ from keel.values.types import parse_ipv4_range, parse_name
 
 SLOW_DISK = "slow-disk"  # A member lists this in `versions` while the disk of its etcd is slow.
 LOW_DISK = "low-disk"  # A member lists this in `versions` while its disk has little free space.
+KEY_FILE = "key-file"  # A member that has made the recovery key lists this while it has the file.
 
 T = TypeVar("T")
 

@@ -23,7 +23,15 @@ from keel.mesh.membership.records import (
     VERSIONS,
     SelfRecord,
 )
-from keel.mesh.node import catch_up, clone_watch, resolved_names, space_sample, store, unit_quota
+from keel.mesh.node import (
+    catch_up,
+    clone_watch,
+    key_file,
+    resolved_names,
+    space_sample,
+    store,
+    unit_quota,
+)
 from keel.mesh.node.store import Node
 from keel.ports import Host
 from keel.results.errors import BadSignature, BadValue
@@ -78,7 +86,7 @@ def due(host: Host, spec: Spec, node: Node, *, lived: int = 0) -> SelfRecord | N
         capability=own_capability(host, spec),
         roots=trust_store.operator_roots(node.trust),
         # A message gains no field, so `versions` also announces the settings and the disk's state.
-        versions=(*VERSIONS, *settings, *_faults(host), *space_sample.words(space)),
+        versions=(*VERSIONS, *settings, *_faults(host, node), *space_sample.words(space)),
         lived=max(lived, me.lived),
         counter=max(last.counter if last else 0, signed.counter if signed else 0) + 1,
         time=now,
@@ -88,8 +96,9 @@ def due(host: Host, spec: Spec, node: Node, *, lived: int = 0) -> SelfRecord | N
     return body if clone_watch.needs_record(host, node, signed, last) else None
 
 
-def _faults(host: Host) -> tuple[str, ...]:
-    return (f"{SLOW_DISK}.v1",) if host.files.exists(host.paths.slow_disk) else ()
+def _faults(host: Host, node: Node) -> tuple[str, ...]:
+    slow_disk = (f"{SLOW_DISK}.v1",) if host.files.exists(host.paths.slow_disk) else ()
+    return (*slow_disk, *key_file.words(host, node))
 
 
 def refresh(host: Host, spec: Spec, node: Node, *, lived: int = 0) -> Node:

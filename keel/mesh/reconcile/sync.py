@@ -27,6 +27,7 @@ from keel.mesh.node import (
     clock_check,
     clone_watch,
     hosts_file,
+    key_file,
     last_pass,
     net_settings,
     removed,
@@ -98,6 +99,7 @@ def _sync(
     interface = spec.network.wireguard.interface
     _resume_key_rotation(host, spec)
     _cancel_restored_invites(host, spec)
+    key_file.update(host, store.require(host))
     node = before = _reconcile_local(host, spec)
     address_updates.set_manual(host, interface, manual)
     if self_record.is_capable(host, spec):

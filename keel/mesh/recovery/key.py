@@ -28,7 +28,7 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import dsse, record_builder
 from keel.mesh.membership.key_pairs import KEY_BYTES, SigningPair, WgPair, signing_pair, wg_pair
 from keel.mesh.membership.records import KINDS, RECOVERY_KEY, RecoveryKey
-from keel.mesh.node import removed, store
+from keel.mesh.node import key_file as key_files, removed, store
 from keel.mesh.node.store import Node
 from keel.mesh.recovery import files, seed_offer
 from keel.ports import Host
@@ -107,7 +107,7 @@ def create(
     if recipient is None:
         assert file is not None  # noqa: S101  # the command requires one of the two
         recipient = _write_key(host, node, file)
-    _publish(host, recipient, previous, replaces=current)
+    _publish(host, recipient, file, previous, replaces=current)
     return True
 
 
@@ -192,7 +192,12 @@ def _write_key(host: Host, node: Node, file: Path) -> str:
 
 
 def _publish(
-    host: Host, recipient: str, previous: Unlocked | None, *, replaces: RecoveryKey | None
+    host: Host,
+    recipient: str,
+    file: Path | None,
+    previous: Unlocked | None,
+    *,
+    replaces: RecoveryKey | None,
 ) -> None:
     seed = Secret(host.random.bytes(KEY_BYTES))
     keys = _derive(seed)
@@ -215,6 +220,8 @@ def _publish(
             seed=files.save(host, encrypted),
             now=host.clock.now(),
         )
+        if file is not None:
+            key_files.note(host, recipient, file)
         store.merge_locked(host, node, (dsse.encode(envelope),))
 
 

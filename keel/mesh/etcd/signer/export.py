@@ -20,7 +20,7 @@ import errno
 import hashlib
 from collections.abc import Callable
 from contextlib import suppress
-from datetime import datetime, timedelta
+from datetime import datetime
 from pathlib import Path
 from typing import NoReturn
 
@@ -58,7 +58,6 @@ from keel.text.text_input import UnreadableFile, read_file
 from keel.values.types import Fingerprint, MeshId, Secret, SigningKey, parse_hex
 
 MAGIC = b"keel signer 1 "  # followed by the mesh's ID, a newline and the ciphertext
-KEY_WITHIN = timedelta(days=7)
 OUTAGE = "etcd is unavailable until most members have restarted"
 
 
@@ -100,13 +99,6 @@ def last_export(host: Host) -> Exported | None:
     last = store.load_optional(host, Exported, host.paths.signer_exported)
     root = State(host).authority if last else None
     return last if last and root and last.root == certs.fingerprint(root.certificate) else None
-
-
-def is_overdue(state: State) -> bool:
-    """Whether this node is the signer of a mesh that is a week old, and has no recovery key."""
-    node = state.node
-    age = state.host.clock.now() - node.roster.founding.genesis.time
-    return node.view.recovery_key is None and state.authority is not None and age > KEY_WITHIN
 
 
 def replace(host: Host, node: Node, source: Path, ask: Callable[[], Secret] | None) -> str:

@@ -143,7 +143,6 @@ CONDITIONS: Mapping[When, Callable[[Problem, Situation], bool]] = {
     When.CAUSE_IS_ABOUT_THIS_NODE: lambda cause, seen: cause.subject == seen.node.name,
     When.NO_DEAD_RELAY_EXPLAINS_CAUSE: lambda cause, _: cause.caused_by != Code.MEMBER_DOWN,
     When.PROBLEM_IS_NOTE: lambda _, seen: seen.warning.origin is Origin.NOTE,
-    When.PROBLEM_IS_ADVICE: lambda _, seen: seen.warning.is_advice,
     When.DISK_IS_OWN: lambda _, seen: seen.warning.reason == OWN_DISK,
     When.ERROR_IS_FROM_NETWORK: lambda _, seen: seen.warning.reason in NETWORK_ERRORS,
     When.ERROR_IS_FROM_NETWORK_AND_ALL_ARE_DOWN: lambda _, seen: (

@@ -85,7 +85,6 @@ class EtcdReport(Struct, frozen=True, kw_only=True):
     """The signer's name, if this node is a former signer that still has the root key."""
     unverified_successor: str | None = None
     """A member that acts as the signer, while this node cannot verify that it was replaced."""
-    root_unexported: bool = False
     removed_root_holders: tuple[str, ...] = ()
     is_ledger_doubtful: bool = False
     rotation: RotationSummary | None = None

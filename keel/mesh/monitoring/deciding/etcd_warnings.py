@@ -85,7 +85,7 @@ def add_to(
 
 
 def _etcd_warnings(mesh: MeshReport, etcd: EtcdReport, now: datetime) -> Iterator[Problem]:
-    causes = [*_availability(mesh, etcd), *_membership(mesh, etcd), *_signer(mesh, etcd)]
+    causes = [*_availability(mesh, etcd), *_membership(mesh, etcd), *_signer(etcd)]
     yield from causes
     if etcd.diverged_copy and not any(one.code == Code.ETCD_DIVERGED for one in causes):
         yield _diverged(etcd)
@@ -337,11 +337,9 @@ def _membership(mesh: MeshReport, etcd: EtcdReport) -> Iterator[Problem]:
         yield warn(Code.RESTORED)
 
 
-def _signer(mesh: MeshReport, etcd: EtcdReport) -> Iterator[Problem]:
+def _signer(etcd: EtcdReport) -> Iterator[Problem]:
     if etcd.lost_signer:
         yield _lost_signer(etcd)
-    if etcd.root_unexported:
-        yield warn(Code.SIGNER_UNEXPORTED, remedy=mesh.recovery.remedy or "")
     if etcd.successor is not None:
         yield warn(Code.SIGNER_MOVED, subject=etcd.successor)
 

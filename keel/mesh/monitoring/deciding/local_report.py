@@ -32,6 +32,13 @@ class UnfinishedRestore(Struct, frozen=True, kw_only=True):
     remedy: str
 
 
+class NoKeyOutside(Struct, frozen=True, kw_only=True):
+    """The mesh has no recovery key, or the key's file is still on the member that has made it."""
+
+    why: str
+    remedy: str
+
+
 class RecoveryGap(Struct, frozen=True, kw_only=True):
     """Why the mesh's recovery key would not work on this node."""
 
@@ -58,6 +65,7 @@ class LocalReport(Struct, frozen=True, kw_only=True):
     hosts_error: str | None = None
     heartbeat_error: str | None = None
     recovery_gap: RecoveryGap | None = None
+    no_key_outside: NoKeyOutside | None = None
 
     is_joining: bool = False
     inviter: SigningKey | None = None  # Set only while a join is unfinished.

@@ -15,7 +15,7 @@ from keel.mesh.membership.records import SelfRecord
 from keel.mesh.monitoring.deciding import ipv4_warnings
 from keel.mesh.monitoring.deciding.check_results import CheckResult, CheckState, failing
 from keel.mesh.monitoring.deciding.disk_warnings import OWN_DISK
-from keel.mesh.monitoring.deciding.local_report import LocalReport, PrivateDirectory, RecoveryGap
+from keel.mesh.monitoring.deciding.local_report import LocalReport, PrivateDirectory
 from keel.mesh.monitoring.deciding.mesh_report import MeshReport, was_removed_after
 from keel.mesh.monitoring.problems.catalog import warn
 from keel.mesh.monitoring.problems.codes import Code
@@ -44,7 +44,7 @@ def warnings(spec: Spec, mesh: MeshReport) -> Iterator[Problem]:
         yield warn(Code.HEARTBEAT_FAILED, detail=local.heartbeat_error)
     yield from failed_checks(mesh.checks)
     yield from _unloaded_tables(local)
-    yield from _recovery_warnings(mesh.node, local.recovery_gap, local.time)
+    yield from _recovery_warnings(mesh.node, local)
 
 
 def exposed_directories(directories: Iterable[PrivateDirectory]) -> Iterator[Problem]:
@@ -129,9 +129,12 @@ def _unloaded_tables(local: LocalReport) -> Iterator[Problem]:
         yield warn(Code.FIREWALL_UNLOADED, detail=" and ".join(f"the table {t}" for t in missing))
 
 
-def _recovery_warnings(node: Node, gap: RecoveryGap | None, now: datetime) -> Iterator[Problem]:
+def _recovery_warnings(node: Node, local: LocalReport) -> Iterator[Problem]:
     if node.is_removed:
         return
+    if lacking := local.no_key_outside:
+        yield warn(Code.SIGNER_UNEXPORTED, detail=lacking.why, remedy=lacking.remedy)
+    gap, now = local.recovery_gap, local.time
     if gap and (gap.is_root_uncopied or now - gap.last_change > RECOVERY_GRACE):
         yield warn(Code.RECOVERY_OUTDATED, detail=gap.why, remedy=gap.remedy)
     for duty, code in DUTIES.items():

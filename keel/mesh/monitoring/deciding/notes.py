@@ -42,11 +42,10 @@ def detect(mesh: MeshReport, etcd: EtcdReport, warnings: Collection[Problem]) ->
     yield from missing_settings.advice(mesh)
     yield from etcd_space.advice(etcd, mesh.node.name)
     yield from _frequent_pauses(etcd)
-    recovery = mesh.recovery
-    if not recovery.recoverable:
-        code = Code.RECOVERY_OUTDATED if recovery.recipient else Code.RECOVERY_KEY_MISSING
-        text = f"recovery is not ready, because {recovery.why}"
-        yield replace(note(code, remedy=recovery.remedy or ""), text=text, severity=Severity.ADVICE)
+    if gap := mesh.local.recovery_gap:
+        found = note(Code.RECOVERY_OUTDATED, remedy=gap.remedy)
+        text = f"recovery is not ready, because {gap.why}"
+        yield replace(found, text=text, severity=Severity.ADVICE)
 
 
 def _exposed_root(etcd: EtcdReport) -> Iterator[Problem]:

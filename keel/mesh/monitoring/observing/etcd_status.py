@@ -31,7 +31,7 @@ from keel.mesh.etcd.local.quota_policy import FILLING_PERCENT, SENDING_PERCENT, 
 from keel.mesh.etcd.local.status import LocalStatus
 from keel.mesh.etcd.rotation.member import may_be_open
 from keel.mesh.etcd.rotation.phases import RotationSummary
-from keel.mesh.etcd.signer import export as signer_export, succession
+from keel.mesh.etcd.signer import succession
 from keel.mesh.etcdstate import Failure, Failures, Stage, files
 from keel.mesh.etcdstate.bootstraps import BOOTSTRAP_SIZE
 from keel.mesh.etcdstate.remedies import EMPTY_CLUSTER
@@ -185,7 +185,6 @@ def _collect(
         first_expiry=signer_view.first_expiry(state, with_etcd) if gone else None,
         successor=signer_name if has_successor and host.files.names(host.paths.roots) else None,
         unverified_successor=_unverified_successor(state),
-        root_unexported=stage is Stage.FORMED and signer_export.is_overdue(state),
         removed_root_holders=recovery_status.removed_root_holders(state),
         is_ledger_doubtful=recovery_status.is_ledger_doubtful(state),
         rotation=_rotation(state, roles),

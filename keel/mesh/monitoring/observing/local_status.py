@@ -7,6 +7,7 @@ from keel.mesh.etcd.backup import restore_record
 from keel.mesh.invite.files import load_pending_join
 from keel.mesh.monitoring.deciding.local_report import (
     LocalReport,
+    NoKeyOutside,
     PrivateDirectory,
     RecoveryGap,
     UnfinishedRestore,
@@ -33,7 +34,13 @@ FULL_DISK_BYTES = 1 << 20  # `keel mesh doctor` has higher limits, and so report
 
 
 def collect(
-    host: Host, spec: Spec, node: Node, recovery_gap: RecoveryGap | None, *, has_interface: bool
+    host: Host,
+    spec: Spec,
+    node: Node,
+    recovery_gap: RecoveryGap | None,
+    no_key_outside: NoKeyOutside | None,
+    *,
+    has_interface: bool,
 ) -> LocalReport:
     """A feature that this node does not use costs no call."""
     is_joining = host.files.exists(host.paths.pending_join(node.mesh))
@@ -52,6 +59,7 @@ def collect(
         hosts_error=hosts_file.current_problem(host),
         heartbeat_error=heartbeat.last_error(host, spec),
         recovery_gap=recovery_gap,
+        no_key_outside=no_key_outside,
         is_joining=is_joining,
         inviter=join.inviter if join else None,
         unfinished_restore=_unfinished_restore(host, node),

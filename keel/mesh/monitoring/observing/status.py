@@ -121,7 +121,7 @@ def collect(
     digests = {hello.digest for hello in hellos.values()}
     down = {report.member.key for report in reports if report.state is liveness.Liveness.DOWN}
     change = store.load_pending_change(host)
-    recovery, recovery_gap = recovery_status.summarize(state)
+    recovery, recovery_gap, no_key_outside = recovery_status.summarize(state)
     topology = path_status.topology(host, node, device, survey.paths, down)
     silent = [report.member.key for report in reports if report.member.key not in hellos]
     own_units = units.inspect_units(host)
@@ -140,7 +140,7 @@ def collect(
         units=own_units,
         failing_services=own_services.faults(host, node, own_units) if can_serve else {},
         local=local_status.collect(
-            host, spec, node, recovery_gap, has_interface=device is not None
+            host, spec, node, recovery_gap, no_key_outside, has_interface=device is not None
         ),
         removed=refusal(host) if node.is_removed else None,
         tend_silent_since={

@@ -105,7 +105,6 @@ class Code(StrEnum):
     MEMBERS_APART = "members-apart"
     PATH_RELAYED = "path-relayed"
     QUOTA_DIFFERS = "quota-differs"
-    RECOVERY_KEY_MISSING = "recovery-key-missing"
     REVOCATION_INCOMPLETE = "revocation-incomplete"
     ROOT_KEY_EXPOSED = "root-key-exposed"
     SITE_STOPS_ETCD = "site-stops-etcd"

@@ -174,16 +174,15 @@ ENTRIES: Mapping[Code, Entry] = {
         "run `keel mesh etcd signer move {subject}` on this node to destroy the copy",
     ),
     Code.SIGNER_UNEXPORTED: warning(
-        "the mesh has no recovery key, so no other member has a copy of the root certificate's key,"
-        " and none could replace this node",
+        "recovery is not ready, because {detail}",
         "run `keel mesh recovery-key FILE`, and store FILE outside the mesh",
         topic=Topic.RECOVERY_KEY,
+        scope=Scope.MESH,
     ),
     Code.RECOVERY_OUTDATED: warning(
         "the recovery key could not replace a dead member on this node: {detail}",
         "run `keel mesh etcd tend`",
         topic=Topic.RECOVERY_KEY,
-        implied_by={Code.SIGNER_UNEXPORTED: When.PROBLEM_IS_ADVICE},
     ),
     Code.COPIES_ENDED: warning(
         "no member has copied etcd's snapshots since the removal of {detail}",

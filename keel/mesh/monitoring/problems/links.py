@@ -27,7 +27,6 @@ class When(Enum):
 
     # The problem itself
     PROBLEM_IS_NOTE = auto()
-    PROBLEM_IS_ADVICE = auto()
     DISK_IS_OWN = auto()
     ERROR_IS_FROM_NETWORK = auto()
     ERROR_IS_FROM_NETWORK_AND_ALL_ARE_DOWN = auto()

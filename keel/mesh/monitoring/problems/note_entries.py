@@ -61,9 +61,4 @@ ENTRIES: Mapping[Code, Entry] = {
         "run `keel diff` to see the change, and `keel spec apply` to apply it",
     ),
     Code.SITE_STOPS_ETCD: advice("{detail}"),
-    Code.RECOVERY_KEY_MISSING: advice(
-        "the mesh has no recovery key, with which any member could replace dead members",
-        topic=Topic.RECOVERY_KEY,
-        implied_by={Code.SIGNER_UNEXPORTED: When.PROBLEM_IS_ADVICE},
-    ),
 }
