@@ -33,10 +33,11 @@ def arranged(arrange: Callable[Concatenate[Path, P], T]) -> Callable[Concatenate
 
     The result must depend on them alone and be picklable, so it may hold no lambda."""
     kept: dict[tuple[object, ...], _Kept[T]] = {}
+    form = inspect.signature(arrange)
 
     @wraps(arrange)
     def copy(scratch, *args, **kwargs):
-        asked = (args, tuple(sorted(kwargs.items())))
+        asked = _arguments(form, scratch, *args, **kwargs)
         if asked not in kept:
             kept[asked] = _keep(lambda home: arrange(home, *args, **kwargs))
         return kept[asked].below(scratch)
@@ -44,12 +45,14 @@ def arranged(arrange: Callable[Concatenate[Path, P], T]) -> Callable[Concatenate
     return copy
 
 
-def given(arrange: Callable[[Path], T]) -> Callable[[Path], T]:
+def given(
+    arrange: Callable[Concatenate[Path, P], T], *args: P.args, **kwargs: P.kwargs
+) -> Callable[[Path], T]:
     """Return a fixture that gives each test its own copy: `world = given(three_voters)`."""
 
     @pytest.fixture
     def arrangement(tmp_path):
-        return arrange(tmp_path)
+        return arrange(tmp_path, *args, **kwargs)
 
     return arrangement
 
@@ -81,9 +84,7 @@ def begun(arrange: Callable[Concatenate[W, P], None]) -> Callable[Concatenate[W,
         if start is None:
             arrange(world, *args, **kwargs)
             return
-        whole = form.bind(world, *args, **kwargs)
-        whole.apply_defaults()
-        asked = (start, *whole.args[1:], *whole.kwargs.items())
+        asked = (start, *_arguments(form, world, *args, **kwargs))
         if asked not in kept:
             twins = tuple(object.__new__(type(one)) for one in held)
 
@@ -96,6 +97,13 @@ def begun(arrange: Callable[Concatenate[W, P], None]) -> Callable[Concatenate[W,
         _fill(held, kept[asked].below(world.scratch(), held))
 
     return begin
+
+
+def _arguments(form: inspect.Signature, /, *args: object, **kwargs: object) -> tuple[object, ...]:
+    """The arguments after the first, with the defaults of those that a call leaves out."""
+    whole = form.bind(*args, **kwargs)
+    whole.apply_defaults()
+    return (*whole.args[1:], *whole.kwargs.items())
 
 
 def _start(held: tuple[object, ...], home: Path) -> bytes | None:

@@ -2,11 +2,12 @@
 
 from pathlib import Path
 
+from keel.mesh.etcd.cluster import member_place
 from keel.mesh.etcdstate.state import State
 from keel.mesh.monitoring.deciding.etcd_report import EtcdReport
 from keel.mesh.monitoring.observing import status
 from keel.values.types import LOCALHOST
-from tests.fakes.etcd import Cluster
+from tests.fakes.etcd import UNIT, Cluster
 from tests.flow.arranged import arranged
 from tests.flow.world import World
 
@@ -14,17 +15,17 @@ FOUNDERS = "abc"
 
 
 @arranged
-def three_in_a_cluster(scratch: Path) -> World:
+def three_in_a_cluster(scratch: Path, *, has_key: bool = True) -> World:
     made = World(scratch)
-    made.cluster("abc")
+    made.cluster("abc", has_key=has_key)
     return made
 
 
 @arranged
-def three_voters(scratch: Path) -> World:
+def three_voters(scratch: Path, *, has_key: bool = True) -> World:
     """A cluster of a, b and c with a as the signer. The nodes d and e have not joined."""
     world = World(scratch)
-    world.cluster("abc", spare="de")
+    world.cluster("abc", spare="de", has_key=has_key)
     world.timers(*FOUNDERS, seconds=7.0)
     world.host("a").etcd_at(LOCALHOST).put(b"early", b"kept")
     return world
@@ -89,21 +90,44 @@ def days(world: World, count: float) -> None:
 
 
 @arranged
-def four_voters(scratch: Path) -> World:
-    world = three_voters(scratch)
+def four_voters(scratch: Path, *, has_key: bool = True) -> World:
+    world = three_voters(scratch, has_key=has_key)
     world.join("d", world.invite("a"))
     grow(world, *"abcd")
     return world
 
 
 @arranged
-def five_voters(scratch: Path) -> World:
-    made = three_voters(scratch)
+def five_voters(scratch: Path, *, has_key: bool = True) -> World:
+    made = three_voters(scratch, has_key=has_key)
     for last in "de":
         made.join(last, made.invite("a"))
         grow(made, *"abcde"[: 1 + "abcde".index(last)])
     made.timers()
     return made
+
+
+def rejoin_as_learner(world: World, name: str) -> None:
+    """The voter loses its data, and `keel mesh etcd recover` makes it a learner, then a voter."""
+    everyone, node = voters(world), world.net.nodes[name]
+    node.units.stop(UNIT)
+    node.files.remove(node.paths.etcd_data)
+    world.net.clock.sleep(20)
+    member_place.recover(node.host, world.spec(name), world.loaded(name))
+    grow(world, *everyone)
+    world.rest(*everyone)
+    world.timers(*everyone, seconds=7.0)
+
+
+@arranged
+def three_with_a_past(scratch: Path, *, has_key: bool = True) -> World:
+    """Like `three_voters`, but c has joined as a learner, which etcd's files still show.
+
+    The stories about restores, resets and power cuts begin with this cluster.
+    """
+    world = three_voters(scratch, has_key=has_key)
+    rejoin_as_learner(world, "c")
+    return world
 
 
 @arranged

@@ -10,6 +10,7 @@ from ipaddress import IPv6Address
 from pathlib import Path
 from typing import cast
 
+from keel.cli import mesh as mesh_commands
 from keel.entrypoints.command import plan_command
 from keel.entrypoints.etcdguard import LEADER_SECONDS
 from keel.mesh import etcd, etcd_hooks
@@ -149,12 +150,23 @@ class World:
 
     # the operator's commands
 
-    def create(self, name: str) -> Node:
-        """Create a mesh without a recovery key, as earlier releases did."""
+    def create(self, name: str, *, has_key: bool = True) -> Node:
+        """Run `keel mesh create`, and move the recovery key off the machine, as the guide says.
+
+        Without `has_key`, create a mesh as the releases up to 0.11.0 did.
+        """
         host = self.host(name)
-        node = create.create(host, self.spec(name)).value
-        etcd.after_create(host, self.spec(name), node)
+        if has_key:
+            mesh_commands.create.run(host, file=None, recipient=None)
+            if host.paths.first_recovery_key.exists():
+                host.paths.first_recovery_key.rename(self.recovery_key(name))
+        else:
+            etcd.after_create(host, self.spec(name), create.create(host, self.spec(name)).value)
         return store.require(host)
+
+    def recovery_key(self, founder: str = "a") -> Path:
+        """The operator's copy of the key. It is on no node's disk, and every node can read it."""
+        return self.scratch() / f"{founder}-recovery.key"
 
     def invite(self, name: str, *, life: timedelta = timedelta(hours=24)) -> Token:
         return parse_token(self.make_invite(name, life=life).token.reveal().decode())
@@ -182,19 +194,21 @@ class World:
         self.settle()
 
     @begun
-    def mesh(self, names: str, *, spare: str = "", mode: str = "cloud_advanced") -> None:
+    def mesh(
+        self, names: str, *, spare: str = "", mode: str = "cloud_advanced", has_key: bool = True
+    ) -> None:
         """Make a mesh: the first node creates it and invites the others. Spare nodes stay
         outside."""
         for name in names + spare:
             self.node(name, mode=mode)
-        self.create(names[0])
+        self.create(names[0], has_key=has_key)
         for name in names[1:]:
             self.admit(name, names[0])
 
     @begun
-    def cluster(self, names: str, *, spare: str = "") -> None:
+    def cluster(self, names: str, *, spare: str = "", has_key: bool = True) -> None:
         """Make a mesh with the first node as signer, and run it until it has an etcd cluster."""
-        self.mesh(names, spare=spare)
+        self.mesh(names, spare=spare, has_key=has_key)
         self.rest(*names)
 
     def tends(self, names: str, *, rounds: int = 6) -> None:

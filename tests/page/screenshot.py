@@ -27,7 +27,6 @@ def five_members(scratch):
         world.admit(name, first)
         world.timers(seconds=0)
         world.find_paths(seconds=60)
-    assert typed(world, first, f"mesh recovery-key {scratch}/{first}/recovery.key")[0] == 0
     world.timers(rounds=4)
     world.rest(*ONE_WAY_SECONDS)
     with world.host(SEEN_FROM).paths.spec.open("a") as spec:

@@ -132,7 +132,8 @@ def test_the_page_shows_copies_but_not_the_arguments_of_their_commands(world):
     assert typed(world, "a", "mesh etcd backup now")[0] == Exit.DONE
     text = saved(world)
     assert "Newest snapshot less than 2 minutes ago" in text
-    assert "copied less than 2 minutes ago, not encrypted" in text
+    assert "copied less than 2 minutes ago" in text
+    assert "not encrypted" not in text
     assert "my-password" not in text
 
 

@@ -105,6 +105,7 @@ class Operator:
             if not is_removed or line.startswith(("mesh join", "mesh leave")):
                 self._follower.type(machine, line)
         self._follower.joins.use_tokens()
+        vault.delete_key_files()
 
     def _show(self, troubles):
         for trouble in troubles:
@@ -145,6 +146,7 @@ class Operator:
             self._finish_expulsions()
         elif not critical and not follower.attempts and follower.joins.lacks_voters():
             follower.joins.add_machines()  # etcd needs three members to start.
+        self._vault.delete_key_files()
 
     def _points_to_copy(self, trouble):
         """A removed machine that talks only to a copy never learns of its removal."""

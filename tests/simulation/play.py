@@ -8,7 +8,6 @@ from pathlib import Path
 from tests.fakes.effects import Crash
 from tests.flow import growing
 from tests.flow.arranged import arranged
-from tests.flow.replace.replace_kit import create_key
 from tests.flow.world import World
 from tests.simulation import availability, choice, health
 from tests.simulation.fault import Fault, Unexpected
@@ -54,20 +53,21 @@ class Outcome:
 @arranged
 def _first_mesh(scratch, size, has_key, has_relay):
     if has_relay:
-        world = _mesh_with_relay(scratch, "abcde"[:size])
+        world = _mesh_with_relay(scratch, "abcde"[:size], has_key)
     elif size in CLUSTERS:
-        world = CLUSTERS[size](scratch)
+        world = CLUSTERS[size](scratch, has_key=has_key)
     else:
         world = World(scratch)
-        world.mesh("abcde"[:size])
-    return create_key(world) if has_key else world
+        world.mesh("abcde"[:size], has_key=has_key)
+    world.timers(*growing.joined(world), seconds=7.0)
+    return world
 
 
-def _mesh_with_relay(scratch, names):
+def _mesh_with_relay(scratch, names, has_key):
     world = World(scratch)
     for name in names:
         world.node(name, nat=ROUTERS.get(name))
-    world.create("a")
+    world.create("a", has_key=has_key)
     for name in names[1:]:
         world.admit(name)
         world.find_paths()

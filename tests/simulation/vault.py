@@ -23,6 +23,8 @@ class Vault:
         self._site = site
         self._serial = 0
         self.keys = [path for path in [replace_kit.key(site.world)] if path.exists()]
+        self._key_files = []
+        """The files in which commands have written these keys."""
         self.exports = []
         self.credentials = []
         self.tokens = deque()
@@ -75,14 +77,28 @@ class Vault:
             else:
                 self.tokens.append(token)
         first_key = self._site.nodes[machine].host.paths.first_recovery_key
-        if line.startswith("mesh create") and first_key.exists() and first_key not in self.keys:
-            self.keys.append(first_key)
+        if line.startswith("mesh create") and first_key.exists():
+            self._key_files.append(first_key)
         root = self._site.nodes[machine].root
-        files = {"recovery-key": self.keys, "export": self.exports, "--out": self.credentials}
+        files = {"recovery-key": self._key_files, "export": self.exports, "--out": self.credentials}
         for option, kept in files.items():
             for name in re.findall(rf"{option} {root}/(new-\d+)", line):
                 if (root / name).exists() and root / name not in kept:
                     kept.append(root / name)
+        self._copy_keys()
+
+    def _copy_keys(self):
+        known = {key.read_text() for key in self.keys}
+        for text in (file.read_text() for file in self._key_files if file.exists()):
+            if text not in known:
+                known.add(text)
+                self.keys.append(self._site.world.scratch() / f"key-{len(self.keys)}")
+                self.keys[-1].write_text(text)
+
+    def delete_key_files(self):
+        """Delete the keys on the machines, as the commands have asked. The vault has copies."""
+        for file in self._key_files:
+            file.unlink(missing_ok=True)
 
     def _value(self, machine, placeholder):
         site = self._site

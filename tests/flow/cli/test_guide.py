@@ -8,7 +8,6 @@ from keel.results.errors import Exit
 from netns.steps import manual
 from tests.flow.commands import document, typed
 from tests.flow.etcd.backup.copies_kit import far_from
-from tests.flow.recovery.key_kit import key_file
 from tests.flow.world import World
 from tests.house.docs_kit import DOCS
 
@@ -28,8 +27,8 @@ def test_the_guide_leads_to_a_healthy_mesh_with_encrypted_copies_and_alerts(tmp_
     world = World(tmp_path)
     world.node("a")
     create, _ = commands(blocks("Create the mesh")[0])
-    create = create.replace("/root/recovery.key", str(key_file(world)))
     assert typed(world, "a", create)[0] == Exit.DONE
+    world.host("a").paths.first_recovery_key.rename(world.recovery_key())
     for name in "bc":
         world.admit(name)
     world.timers(rounds=2)

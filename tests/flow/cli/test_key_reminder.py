@@ -24,12 +24,12 @@ def is_reminded(world, line):
     [
         "mesh remove l --key {key}",
         "mesh remove l --stolen --confirm l --key {key}",
-        "mesh recovery-key {key}.new --replace --key {key}",
+        "mesh recovery-key {new} --replace --key {key}",
         "mesh recovery-key --check {key}",
     ],
 )
 def test_a_command_with_the_recovery_key(world, line):
-    assert is_reminded(world, line.format(key=key(world)))
+    assert is_reminded(world, line.format(key=key(world), new=world.node("a").root / "new.key"))
 
 
 def test_a_restore(world):

@@ -28,7 +28,7 @@ from tests.cli.typed import Typed, streams
 from tests.flow.arranged import arranged
 from tests.flow.growing import three_voters
 from tests.flow.replace.relay_kit import relay_dead
-from tests.flow.replace.replace_kit import create_key, die, run
+from tests.flow.replace.replace_kit import die, run
 
 WIDE, NARROW = 2000, (80, 56)
 ESCAPE = re.compile(r"\x1b\[[0-9;]*[mK]")
@@ -73,7 +73,7 @@ COSTLY = ("keel mesh etcd replace-ca-now --confirm a",)
 @arranged
 def healthy(scratch):
     """a, b and c are voters, and d has a token. a has a snapshot, which lacks a key."""
-    world = create_key(three_voters(scratch))
+    world = three_voters(scratch)
     shutil.copy(run(world, "a", "mesh etcd backup now"), scratch / "a/snapshot.db")
     world.host("a").etcd_at(LOCALHOST).put(b"later", b"than the snapshot")
     (scratch / "d/token").write_text(encode_token(world.invite("a")))

@@ -61,7 +61,7 @@ def test_the_last_line_names_a_chain_that_forwards_all_udp_ports(world, table, c
 
 def test_the_chain_is_named_on_an_inviter_without_other_members(fresh):
     fresh.node("a").machine.firewall += forwarding("udp dport 1-65535 dnat to 10.8.0.9")
-    assert typed(fresh, "a", "mesh create")[0] == 0
+    fresh.create("a")
     assert "chain ip home prerouting" in typed(fresh, "a", "mesh doctor")[1].splitlines()[-1]
 
 

@@ -19,7 +19,7 @@ from tests.flow.doctor.doctor_kit import (
     first,
     healthy,
 )
-from tests.flow.growing import days, three_in_a_cluster
+from tests.flow.growing import three_in_a_cluster
 from tests.flow.monitoring.checks_kit import put_check
 from tests.flow.network.pending_change_kit import edit
 
@@ -159,11 +159,11 @@ def test_a_proxy_is_a_finding_unless_the_mesh_is_exempt(world, exempt, lacks):
     assert "s3cret" not in str(found)
 
 
-def test_a_new_cluster_lacks_the_key_and_copies(tmp_path):
+def test_a_new_cluster_lacks_only_copies(tmp_path):
     world = three_in_a_cluster(tmp_path)
     world.timers(*"abc", seconds=1)
-    assert codes(world) == ["recovery-key-missing", "copy-missing"]
-    assert detail(world, "recovery-key") == "the mesh has no recovery key"
+    assert codes(world) == ["copy-missing"]
+    assert detail(world, "recovery-key") == "ready"
     assert detail(world, "copies") == "no member makes copies"
 
 
@@ -207,14 +207,10 @@ def test_a_check_with_a_warning_does_not_sound_healthy(world):
     assert detail(world, "setup") == "see below"
 
 
-def test_a_missing_recovery_key_is_advice_until_the_status_warns(tmp_path):
-    world = three_in_a_cluster(tmp_path)
-    status, out, _ = typed(world, "a", "mesh doctor --check")
-    assert (status, out.startswith("Found no problem.")) == (1, True)
-    days(world, 8)
-    found = diagnosis(world)
-    assert "signer-unexported" in [one["code"] for one in found["findings"] if not one["is_advice"]]
-    assert "recovery-key-missing" not in [one["code"] for one in found["advice"]]
+def test_a_missing_recovery_key_is_a_problem(tmp_path):
+    found = diagnosis(three_in_a_cluster(tmp_path, has_key=False))
+    problems = [one["code"] for one in found["findings"] if not one["is_advice"]]
+    assert problems == ["signer-unexported"]
 
 
 def test_too_little_memory_is_advice_until_the_quota_fits(world):

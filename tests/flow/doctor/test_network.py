@@ -250,7 +250,7 @@ def test_nat_is_described_and_is_no_finding(tmp_path, nat, kind):
     found = diagnosis(world, "c")
     assert found["nat"]["kind"] == kind
     assert set(found["nat"]["seen"]) == {"a", "b"}
-    assert [one["code"] for one in found["findings"]] == ["recovery-key-missing"]
+    assert found["findings"] == []
     assert detail(world, "nat", "a") == "none, seen at 203.0.113.1:51820"
 
 

@@ -10,7 +10,7 @@ from keel.values.types import LOCALHOST
 from tests.fakes.etcd import Process
 from tests.flow.arranged import arranged
 from tests.flow.faults.kill import Story, tolerate
-from tests.flow.growing import grow, three_voters
+from tests.flow.growing import grow, three_with_a_past
 from tests.flow.world import World
 
 Arrange = Callable[[Path], World]
@@ -19,7 +19,7 @@ Arrange = Callable[[Path], World]
 @arranged
 def one_left(scratch: Path) -> World:
     """Only the signer is left of three voters."""
-    world = three_voters(scratch)
+    world = three_with_a_past(scratch)
     world.etcd.write_logs()
     die(world, *"bc")
     return world
@@ -28,7 +28,7 @@ def one_left(scratch: Path) -> World:
 @arranged
 def two_left(scratch: Path) -> World:
     """Two of four voters are left: the signer, and b, whose log is newer."""
-    world = three_voters(scratch)
+    world = three_with_a_past(scratch)
     world.join("d", world.invite("a"))
     grow(world, *"abcd")
     world.etcd.write_logs(a=1)

@@ -19,8 +19,8 @@ WORDS = Secret(b"four random words are easy")
 
 
 @arranged
-def the_signer_is_gone(scratch: Path) -> World:
-    world = three_voters(scratch)
+def the_signer_is_gone(scratch: Path, *, has_key: bool = True) -> World:
+    world = three_voters(scratch, has_key=has_key)
     world.net.nodes["a"].power_off()
     world.kicks.clear()
     world.net.clock.sleep(60)
@@ -80,7 +80,7 @@ def it_was_replaced(world: World) -> None:
 
 @arranged
 def nobody_has_the_keys(scratch: Path) -> World:
-    world = the_signer_is_gone(scratch)
+    world = the_signer_is_gone(scratch, has_key=False)
     vote_out(world, "a", "bc")
     world.trust("c", "b")
     passes(world, *"bc")

@@ -11,7 +11,7 @@ from tests.flow.commands import document, typed
 from tests.flow.growing import five_voters, four_voters, voters
 from tests.flow.lifecycle.stolen_kit import stolen_line, succeed
 from tests.flow.replace.relay_kit import behind_nat, pass_time
-from tests.flow.replace.replace_kit import create_key, key, three
+from tests.flow.replace.replace_kit import key, three
 from tests.flow.world import World
 
 world = given(three)
@@ -195,7 +195,7 @@ def test_the_only_relay_names_the_members_that_it_cuts_off_and_is_not_called_sto
 @pytest.mark.lives
 @pytest.mark.parametrize("has_snapshot", [True, False])
 def test_an_undone_removal_keeps_its_snapshot_only_if_there_is_no_other(tmp_path, has_snapshot):
-    world = create_key(behind_nat(tmp_path))
+    world = behind_nat(tmp_path)
     host = world.host("b")
     host.files.remove(host.paths.snapshots)
     earlier = [snapshots.take(host)] if has_snapshot else []

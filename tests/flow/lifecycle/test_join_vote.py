@@ -74,8 +74,6 @@ def test_a_public_machine_and_a_join_without_etcd_are_not_asked(world):
 
 
 def test_the_successor_of_a_voter_is_not_asked(world):
-    key = world.node("a").root / "recovery.key"
-    run(world, "a", f"mesh recovery-key {key}")
     die(world, "c")
     line = join_line(world, "d", tokens(replace(world, "a", "c"))["c"])
     assert with_pasted_token(world, "d", line, "y\n")[::2] == (0, "")

@@ -104,7 +104,7 @@ def test_a_reinstalled_member_must_be_removed_before_it_joins_again(tmp_path):
     reinstall(world, "c")
     with raises(Refused, "join-name") as refused:
         world.admit("c")
-    assert "`keel mesh replace c`" in refused.value.remedy()
+    assert "`keel mesh replace c --key FILE`" in refused.value.remedy()
     world.remove("a", "c")
     world.settle()
     world.admit("c")

@@ -11,7 +11,7 @@ from tests.flow.commands import document, typed
 from tests.flow.growing import four_voters, voters
 from tests.flow.held import codes
 from tests.flow.monitoring.alerting_kit import CHANNELS, HOOK
-from tests.flow.replace.replace_kit import create_key, die, hint_of, key, run, until_voters
+from tests.flow.replace.replace_kit import die, hint_of, key, run, until_voters
 from tests.flow.world import World
 
 
@@ -19,7 +19,7 @@ from tests.flow.world import World
 def four_with_a_key(scratch):
     world = World(scratch)
     world.mesh("abcd", mode="cloud")
-    return create_key(world)
+    return world
 
 
 world = given(four_with_a_key)
@@ -67,7 +67,6 @@ def test_a_member_behind_a_relay_is_told(fresh):
         fresh.node(name, mode="cloud", nat="random")
         fresh.admit(name)
     fresh.find_paths()
-    create_key(fresh)
     assert remove(fresh, "b", f"c --key {key(fresh)}")
 
 
@@ -92,7 +91,7 @@ def test_a_member_that_was_blocked_for_lack_of_the_key_is_told(world):
 
 
 def test_without_a_key_a_blocked_member_may_be_stolen_and_gets_no_tunnel_back(fresh):
-    fresh.mesh("abc", mode="cloud")
+    fresh.mesh("abc", mode="cloud", has_key=False)
     fresh.trust("c", "a")
     assert document(fresh, "c", "mesh remove a")[0] == 6
     fresh.trust("a", "c")
@@ -133,7 +132,7 @@ def test_the_key_is_named_before_a_block_is_offered(world):
 
 
 def test_a_member_that_lacks_the_record_of_the_recovery_key_gets_it_with_its_removal(fresh):
-    fresh.mesh("abcd", mode="cloud")
+    fresh.mesh("abcd", mode="cloud", has_key=False)
     fresh.net.partition("abc", "d")
     run(fresh, "a", f"mesh recovery-key {key(fresh)}")
     fresh.kicks.clear()

@@ -207,7 +207,9 @@ def test_the_warning_about_a_block_disappears_when_the_member_is_removed(world):
     assert "member-blocked" not in codes(world, "b")
 
 
-def test_the_votes_of_an_earlier_release_remove_a_member_once_they_are_a_majority(world):
+def test_the_votes_of_an_earlier_release_remove_a_member_once_they_are_a_majority(fresh):
+    world = fresh
+    mesh_of(world, "abcd", has_key=False)
     vote_out(world, "d", "bc")
     assert [live(world, name) for name in "abc"] == ["abcd"] * 3
     vote_out(world, "d", "a")

@@ -53,7 +53,8 @@ def test_a_removal_is_reported_in_json(world):
     assert again[:2] == (0, "Nothing to do: b is already removed from the mesh.")
 
 
-def test_a_block_is_reported_with_the_ways_to_remove_the_member(world):
+def test_a_block_is_reported_with_the_ways_to_remove_the_member(tmp_path):
+    world = three_members(tmp_path, has_key=False)
     status, out, err = typed(world, "b", "mesh remove c")
     assert (status, out) == (6, "Blocked c on this node only.")
     assert err[0] == "keel: c is still a member, because this node has no right to remove it"
@@ -84,7 +85,7 @@ def test_the_dry_run_of_a_block_names_the_member_with_the_right_to_remove(world)
             (
                 "keel: could not reach a and c, so the mesh may still list b",
                 "keel: hint: if `keel mesh status` on a member still lists b,"
-                " run `keel mesh remove b` on that member",
+                " run `keel mesh remove b --key FILE` on that member",
             ),
         ),
     },
@@ -112,7 +113,8 @@ def remedy_for_block(world, name):
 
 
 @pytest.mark.lives
-def test_a_block_advises_a_recovery_key_if_the_inviter_has_left(world):
+def test_a_block_advises_a_recovery_key_if_the_inviter_has_left(tmp_path):
+    world = three_members(tmp_path, has_key=False)
     for name in "de":
         world.admit(name, mode="cloud")
     typed(world, "a", "mesh leave --yes")

@@ -37,7 +37,7 @@ pytestmark = pytest.mark.lives
 
 world = given(three)
 with_local = given(three_and_a_local)
-keyless = given(without_etcd)
+keyless = given(without_etcd, has_key=False)
 
 
 def add_successor(world, result):

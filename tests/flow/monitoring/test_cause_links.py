@@ -67,7 +67,7 @@ ETCD_DOWN, NOT_SERVING = warn(Code.ETCD_DOWN), note(Code.ETCD_NOT_SERVING)
 FULL_DISK, APART = warn(Code.DISK_SPACE), warn(Code.ETCD_VOTERS_APART)
 FAILED, CUT_OFF = warn(Code.ETCD_FAILED, reason=PeerError.code), warn(Code.SITE_CUT_OFF)
 WAITS, TWICE = warn(Code.ETCD_WAITS, subject="a step"), warn(Code.NAME_TWICE, subject="b")
-MOVED, UNEXPORTED = warn(Code.SIGNER_MOVED), warn(Code.SIGNER_UNEXPORTED)
+MOVED = warn(Code.SIGNER_MOVED)
 ENDS, CLOCK = warn(Code.CERTIFICATE_ENDS), warn(Code.CLOCK_OFF)
 BOTH = {"down": "bc"}
 RELAYED = {"down": "bc", "relay_of_c": "b"}
@@ -80,7 +80,6 @@ HOLDS = {
     When.CAUSE_IS_ABOUT_THIS_NODE: ([B_DOWN, A_KEY], BOTH),
     When.NO_DEAD_RELAY_EXPLAINS_CAUSE: ([B_DOWN, ALL_SILENT], BOTH),
     When.PROBLEM_IS_NOTE: ([note(Code.PATH_RELAYED), APART], {}),
-    When.PROBLEM_IS_ADVICE: ([note(Code.RECOVERY_KEY_MISSING), UNEXPORTED], {}),
     When.DISK_IS_OWN: ([warn(Code.DISK_LOW, reason=OWN_DISK), FULL_DISK], {}),
     When.ERROR_IS_FROM_NETWORK: ([FAILED, CUT_OFF], {}),
     When.ERROR_IS_FROM_NETWORK_AND_ALL_ARE_DOWN: ([FAILED, B_DOWN], BOTH),
@@ -106,7 +105,6 @@ FAILS = [
     (When.CAUSE_IS_ABOUT_THIS_NODE, [B_DOWN, B_KEY], BOTH),
     (When.NO_DEAD_RELAY_EXPLAINS_CAUSE, [B_DOWN, ALL_SILENT], RELAYED),
     (When.PROBLEM_IS_NOTE, [finding(Code.PATH_RELAYED), APART], {}),
-    (When.PROBLEM_IS_ADVICE, [warn(Code.RECOVERY_OUTDATED), UNEXPORTED], {}),
     (When.DISK_IS_OWN, [warn(Code.DISK_LOW), FULL_DISK], {}),
     (When.ERROR_IS_FROM_NETWORK, [warn(Code.ETCD_FAILED), CUT_OFF], {}),
     (When.ERROR_IS_FROM_NETWORK_AND_ALL_ARE_DOWN, [FAILED, B_DOWN], {"down": "b"}),

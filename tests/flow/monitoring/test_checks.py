@@ -40,7 +40,8 @@ def alerts(world):
 
 
 def runs(world):
-    return sum(call.argv[0] == "systemd-run" for call in world.net.nodes["a"].proc.calls)
+    calls = world.net.nodes["a"].proc.calls
+    return sum("--description=keel: run a check" in call.argv for call in calls)
 
 
 def syncs(world, minutes):

@@ -63,6 +63,7 @@ def test_every_member_tells_who_came_and_went(world):
     members = [
         ("a", "keel mesh create", "a created the mesh"),
         ("a", "keel mesh invite", "b joined"),
+        ("a", "keel mesh recovery-key", "a created the current recovery key"),
         ("a", "keel mesh invite", "c joined"),
         ("a", "keel mesh remove c", "c was removed"),
     ]
@@ -79,6 +80,7 @@ def test_people_see_the_events_and_get_the_commands_with_verbose(world):
     events = [
         "a created the mesh",
         "b joined, invited by a",
+        "a created the current recovery key",
         "c joined, invited by a",
         "c was removed by a",
     ]
@@ -92,7 +94,6 @@ def test_people_see_the_events_and_get_the_commands_with_verbose(world):
 
 
 def test_the_first_recovery_key_is_not_ascribed_to_a_command(world):
-    typed(world, "a", f"mesh recovery-key {world.net.nodes['a'].root}/key")
     assert ("a", "keel mesh recovery-key", "a created the current recovery key") in log(world, "a")
 
 
@@ -157,7 +158,7 @@ def test_a_command_that_ends_in_an_error_is_logged_as_failed(world):
         raise DiskTrouble(Path("/key"), errno.ENOSPC)
 
     world.net.nodes["a"].proc.answers["age-keygen",] = is_full
-    assert typed(world, "a", f"mesh recovery-key {world.net.nodes['a'].root}/key")[0] == 4
+    assert typed(world, "a", f"mesh recovery-key {world.net.nodes['a'].root}/key --replace")[0] == 4
     assert log(world, "a")[-1] == ("a", "keel mesh recovery-key", "failed")
 
 

@@ -492,7 +492,7 @@ def test_a_new_relay_sends_the_replacement_of_a_second_dead_member_to_a_voter(tm
 
 
 def test_without_a_recovery_key_the_replacement_goes_to_the_inviter(tmp_path):
-    world, _ = lose(three_in_a_cluster(tmp_path), "c", "b")
+    world, _ = lose(three_in_a_cluster(tmp_path, has_key=False), "c", "b")
     (step,) = warned(world, "b")[0]["next"]
     assert (step["on"], step["command"]) == ("a", "keel mesh replace c")
     run(world, "a", "mesh replace c --yes")

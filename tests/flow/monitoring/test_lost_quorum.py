@@ -123,6 +123,7 @@ def start_etcd(world, names):
 
 
 @pytest.mark.parametrize("name", ["a", "b"], ids=["signer", "other voter"])
+@pytest.mark.lives
 def test_an_election_causes_no_alert_and_does_not_shorten_the_wait_for_the_next(world, name):
     others = set("abc") - {name}
     for _ in range(2):

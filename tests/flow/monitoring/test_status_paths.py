@@ -209,7 +209,7 @@ def test_if_the_only_relay_is_down_the_hint_names_that_cause(world):
     lose(world, "a")
     remedy = warned(world, "b")[0]["remedy"]
     assert "`keel mesh sync --at a=ADDRESS:PORT`" in remedy
-    assert "If a is permanently lost, run `keel mesh replace a`" in remedy
+    assert "If a is permanently lost, run `keel mesh replace a --key FILE`" in remedy
 
 
 def test_a_mesh_without_a_public_address_says_so_when_no_member_responds(fresh):

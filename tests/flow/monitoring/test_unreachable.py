@@ -15,7 +15,6 @@ from tests.flow.commands import typed
 from tests.flow.held import status_json, warned
 from tests.flow.monitoring.agreement_kit import assert_one_story, page_text
 from tests.flow.network.paths_kit import one_public_member
-from tests.flow.recovery.key_kit import key_file
 from tests.flow.steady import expect
 from tests.flow.threats.threats_kit import run
 
@@ -27,7 +26,6 @@ REPLACE_A = "keel mesh replace a --key FILE"
 @arranged
 def with_a_key(scratch):
     world = one_public_member(scratch)
-    run(world, "a", f"mesh recovery-key {key_file(world)}")
     world.timers(seconds=0, rounds=4)
     return world
 
@@ -133,7 +131,7 @@ def test_a_member_behind_nat_is_down_while_the_relay_is_up(world, name):
 
 def test_after_the_removal_of_the_relay_the_hint_names_only_its_replacement(world):
     lose(world, "a")
-    run(world, "b", f"mesh remove a --key {key_file(world)} --without-quorum --confirm a")
+    run(world, "b", f"mesh remove a --key {world.recovery_key()} --without-quorum --confirm a")
     (about_c,) = (one for one in warned(world, "b") if one["code"] == "member-down")
     assert about_c["text"].endswith("through a, which was removed")
     assert proposed(world, "b") == {REPLACE_A}

@@ -17,7 +17,7 @@ from tests.earlier_release import vote_out
 from tests.flow.arranged import given
 from tests.flow.commands import typed
 from tests.flow.etcd.signer import move_and_replace_kit as signer_kit
-from tests.flow.growing import three_in_a_cluster
+from tests.flow.growing import three_in_a_cluster, three_voters
 from tests.flow.held import codes, warned
 
 world = given(three_in_a_cluster)
@@ -83,7 +83,8 @@ def test_a_blocked_signer_is_not_said_to_be_down(world):
 
 
 @pytest.mark.lives
-def test_a_former_signer_is_not_told_to_destroy_the_last_copy_of_the_root_key(world):
+def test_a_former_signer_is_not_told_to_destroy_the_last_copy_of_the_root_key(tmp_path):
+    world = three_voters(tmp_path, has_key=False)
     export = signer_kit.export(world)
     signer_kit.gone(world)
     signer_kit.replace(world, "b", export)

@@ -6,15 +6,15 @@ from tests.flow.arranged import arranged
 from tests.flow.world import World
 
 
-def mesh_of(world, names):
-    world.mesh(names, mode="cloud")
+def mesh_of(world, names, *, has_key=True):
+    world.mesh(names, mode="cloud", has_key=has_key)
     world.timers(seconds=1)
 
 
 @arranged
-def three_members(scratch):
+def three_members(scratch, *, has_key=True):
     made = World(scratch)
-    mesh_of(made, "abc")
+    mesh_of(made, "abc", has_key=has_key)
     return made
 
 

@@ -8,6 +8,7 @@ import pytest
 from keel.places.unit_names import ETCD_UNIT
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed
+from tests.flow.growing import three_voters
 from tests.flow.held import warned
 from tests.flow.node.data_disk_kit import DATA, STATE, link_to_disk, unmounted
 from tests.flow.replace.replace_kit import (
@@ -20,11 +21,10 @@ from tests.flow.replace.replace_kit import (
     refused,
     replace,
     run,
-    three,
     until_voters,
 )
 
-world = given(three)
+world = given(three_voters)
 
 
 def stop_etcd(world, name):

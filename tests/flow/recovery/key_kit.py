@@ -1,6 +1,7 @@
 """Meshes with a recovery key, and what the tests of that key ask of them."""
 
 import re
+import shutil
 
 from keel.mesh.etcd.signer import state as signer_state
 from keel.mesh.etcdstate.state import State
@@ -8,7 +9,7 @@ from keel.mesh.recovery import files, key as recovery_key, signer_copy
 from tests.flow.arranged import arranged
 from tests.flow.commands import document, typed
 from tests.flow.growing import three_in_a_cluster
-from tests.flow.threats.threats_kit import run, three_without_etcd
+from tests.flow.threats.threats_kit import three_without_etcd
 
 
 @arranged
@@ -24,7 +25,7 @@ def keyed_cluster(scratch):
 
 
 def _with_key(world):
-    run(world, "a", f"mesh recovery-key {key_file(world)}")
+    shutil.copy(world.recovery_key(), key_file(world))
     world.timers(*"abc", seconds=1)
     return world
 

@@ -183,8 +183,6 @@ def test_a_member_that_alone_followed_the_dead_signer_s_last_root_follows_the_su
 
 def test_the_old_signer_keeps_a_copy_of_the_files_that_it_hands_over(tmp_path):
     world = three_voters(tmp_path)
-    recovery_key.create(world.host("a"), key(world), None, replace=False, old_key=None)
-    world.sync("a")
     run(world, "a", "mesh etcd signer move b")
     die(world, "b")
     replace(world, "c", "b")
@@ -194,8 +192,8 @@ def test_the_old_signer_keeps_a_copy_of_the_files_that_it_hands_over(tmp_path):
 
 @cases("replaces", {"the first key": False, "a replaced key": True})
 def test_a_recovery_key_works_if_its_author_dies_after_sending_the_record(tmp_path, replaces):
-    world = three(tmp_path) if replaces else three_voters(tmp_path)
-    file = key(world).with_name("new.key")
+    world = three_voters(tmp_path, has_key=replaces)
+    file = world.net.nodes["a"].root / "new.key"
     recovery_key.create(world.host("a"), file, None, replace=replaces, old_key=None)
     adopt_and_die(world, "")
     join_all(world, replace(world, "b", "a", f"--key {file}"), "x")

@@ -25,7 +25,7 @@ from tests.flow.recovery.key_kit import (
 from tests.flow.threats.threats_kit import run, three_without_etcd
 from tests.flow.world import World
 
-plain = given(three_without_etcd)
+plain = given(three_without_etcd, has_key=False)
 
 OWN = age.recipient_of(b"own")
 PLAIN = "mesh create"
@@ -91,7 +91,7 @@ def test_without_an_option_the_key_is_written_to_the_home_of_root(world):
 @pytest.mark.parametrize("is_interrupted", [False, True])
 def test_the_default_file_is_never_overwritten_and_the_hint_works(world, is_interrupted):
     if is_interrupted:
-        world.create("a")
+        world.create("a", has_key=False)
     default_file(world).write_bytes(age.key_file(b"own"))
     type_first(world, "a", refused(world, "a", PLAIN, "file-taken"), PLAIN)
     assert_current(world, "a")
@@ -128,7 +128,7 @@ def test_without_an_option_an_older_mesh_stays_without_a_key(plain, name):
 
 def test_create_with_an_option_adds_the_key_to_a_mesh_that_has_none(world):
     file = key_file(world)
-    world.create("a")
+    world.create("a", has_key=False)
     assert actions(world, f"{WITH_FILE} {file}")[:2] == ["write", "sign-recovery-key"]
     run(world, "a", f"{WITH_FILE} {file}")
     assert_current(world, "a")

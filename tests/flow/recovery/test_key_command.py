@@ -35,8 +35,8 @@ from tests.flow.threats.threats_kit import run, three_without_etcd
 
 pytestmark = pytest.mark.lives
 
-plain = given(three_without_etcd)
-cluster = given(three_in_a_cluster)
+plain = given(three_without_etcd, has_key=False)
+cluster = given(three_in_a_cluster, has_key=False)
 mesh = given(keyed_mesh)
 world = given(keyed_cluster)
 
@@ -106,7 +106,7 @@ def test_a_dry_run_lists_the_steps_and_writes_nothing(plain):
 def test_killed_before_any_effect_the_command_completes_when_it_is_run_again(tmp_path):
     """The last effects only wait for the members."""
     for number in range(200):
-        world = three_in_a_cluster(tmp_path / str(number))
+        world = three_in_a_cluster(tmp_path / str(number), has_key=False)
         node, file = world.net.nodes["a"], key_file(world)
         line = f"{COMMAND} {file}"
         node.new_life()

@@ -51,7 +51,7 @@ def test_an_ssh_key_with_a_passphrase_is_refused_and_a_copy_without_one_works(ho
 
 
 def test_the_command_writes_a_file_that_age_accepts_as_a_key(world, host):
-    world.create("a")
+    world.create("a", has_key=False)
     key = host.paths.root / "recovery.key"
     assert typed(world, "a", f"mesh recovery-key {key}")[0] == 0
     recipient = world.loaded("a").view.recovery_key.recipient

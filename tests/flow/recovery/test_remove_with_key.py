@@ -32,7 +32,7 @@ from tests.flow.threats.threats_kit import (
 
 pytestmark = pytest.mark.lives
 
-plain = given(three_without_etcd)
+plain = given(three_without_etcd, has_key=False)
 mesh = given(keyed_mesh)
 world = given(keyed_cluster)
 

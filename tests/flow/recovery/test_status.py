@@ -25,8 +25,8 @@ from tests.flow.threats.threats_kit import keep, run, three_without_etcd
 
 pytestmark = pytest.mark.lives
 
-plain = given(three_without_etcd)
-cluster = given(three_in_a_cluster)
+plain = given(three_without_etcd, has_key=False)
+cluster = given(three_in_a_cluster, has_key=False)
 world = given(keyed_cluster)
 
 READY = "recovery: ready, `keel mesh replace` can replace any dead member"
@@ -43,12 +43,13 @@ def recovery(world, name):
 
 def test_without_a_key_the_status_names_the_command_and_the_senior_member(plain):
     _, text, _ = typed(plain, "c", "mesh status")
-    assert "advice: recovery is not ready, because the mesh has no recovery key" in text
+    assert "warning: recovery is not ready, because the mesh has no recovery key" in text
     assert "`keel mesh recovery-key FILE` on a," in text
     summary = recovery(plain, "a")
     assert (summary["recoverable"], summary["recipient"]) == (False, None)
-    assert codes(plain, "a") == []
     type_first(plain, "a", summary["remedy"], "mesh recovery-key")
+    key_file(plain).unlink()
+    plain.timers(*"abc")
     assert READY in typed(plain, "c", "mesh status --long")[1]
 
 
@@ -68,6 +69,8 @@ def test_a_signer_that_was_off_when_the_key_was_created_is_reported(cluster):
     cluster.timers(seconds=7, rounds=2)
     cluster.off("b")
     run(cluster, "a", f"mesh recovery-key {key_file(cluster)}")
+    key_file(cluster).unlink()
+    cluster.sync("a")
     assert "the signer b has not encrypted its keys" in recovery(cluster, "c")["why"]
     assert "recovery-outdated" not in codes(cluster, "c")
     cluster.net.clock.sleep(AFTER_GRACE)
@@ -97,6 +100,8 @@ def test_a_key_whose_file_no_member_has_is_replaced_as_the_manual_says(world):
     for name in "abc":
         assert "see recovery-outdated in" in hint_of(world, name, "recovery-outdated")
     run(world, "a", f"mesh recovery-key {world.net.nodes['a'].root / 'new.key'} --replace")
+    (world.net.nodes["a"].root / "new.key").unlink()
+    world.sync("a")
     assert all(recovery(world, name)["recoverable"] for name in "abc")
 
 

@@ -8,7 +8,6 @@ from tests.flow.arranged import arranged
 from tests.flow.commands import document
 from tests.flow.replace.replace_kit import (
     assert_whole,
-    create_key,
     die,
     join_line,
     key,
@@ -37,7 +36,7 @@ def _behind_nat(scratch, private, mode, has_key):
     """a is the founder, the signer and the only relay. The routers of b and d keep the port."""
     world = World(scratch)
     world.node("a", mode=mode)
-    world.create("a")
+    world.create("a", has_key=has_key)
     for name in private:
         world.node(name, mode=mode, nat="masquerade" if name in "bd" else "random")
         world.admit(name, mode=mode)
@@ -46,7 +45,7 @@ def _behind_nat(scratch, private, mode, has_key):
     if mode == "cloud_advanced":
         until_voters(world, f"a{private}")
         world.host("a").etcd_at(LOCALHOST).put(b"early", b"kept")
-    return create_key(world) if has_key else world
+    return world
 
 
 @arranged

@@ -9,15 +9,15 @@ from keel.mesh.node import store
 from keel.values.types import LOCALHOST
 from tests.flow.arranged import arranged
 from tests.flow.commands import document, typed
-from tests.flow.growing import five_voters, three_voters
-from tests.flow.held import warned
+from tests.flow.growing import five_voters, three_with_a_past
+from tests.flow.held import codes, warned
 from tests.flow.world import World
 
 # --- the operator
 
 
 def key(world):
-    return world.net.nodes["a"].root / "recovery.key"
+    return world.recovery_key()
 
 
 def disk_of(world, name):
@@ -133,7 +133,8 @@ def assert_whole(world, hosts, names):
     for host in hosts:
         assert member_names(world, host) == names
         assert world.host(host).etcd_at(LOCALHOST).get(b"early") == b"kept"
-        assert warned(world, host) == []
+        has_key = world.loaded(host).view.recovery_key is not None
+        assert codes(world, host) == ([] if has_key else ["signer-unexported"])
 
 
 def machines(world):
@@ -169,22 +170,7 @@ def refused(world, at, line):
 # --- the meshes
 
 
-def create_key(world):
-    run(world, "a", f"mesh recovery-key {key(world)}")
-    world.settle()
-    world.timers(*living(world), seconds=7.0)
-    return world
-
-
-@arranged
-def three(scratch):
-    """Three voters with a recovery key. a is the founder and the signer."""
-    return create_key(three_voters(scratch))
-
-
-@arranged
-def five(scratch):
-    return create_key(five_voters(scratch))
+three, five = three_with_a_past, five_voters
 
 
 @arranged
@@ -221,10 +207,10 @@ def three_and_a_local(scratch):
 
 
 @arranged
-def without_etcd(scratch):
-    """a has invited b, and b has invited c. The mesh has no recovery key."""
+def without_etcd(scratch, *, has_key=True):
+    """a has invited b, and b has invited c."""
     world = World(scratch)
-    world.mesh("ab", mode="cloud")
+    world.mesh("ab", mode="cloud", has_key=has_key)
     world.admit("c", "b", mode="cloud")
     world.timers()
     return world

@@ -4,7 +4,7 @@ import pytest
 
 from keel.mesh.etcdstate import Stage, files
 from tests.flow.held import warned
-from tests.flow.replace.replace_kit import create_key, die, join_all, replace, until_voters
+from tests.flow.replace.replace_kit import die, join_all, replace, until_voters
 from tests.flow.world import World
 
 pytestmark = pytest.mark.lives
@@ -13,7 +13,6 @@ pytestmark = pytest.mark.lives
 def test_the_last_survivor_of_the_first_start_begins_a_new_one(tmp_path):
     world = World(tmp_path)
     world.mesh("ab", spare="c")
-    create_key(world)
     world.join("c", world.invite("a"))
     die(world, "ab")
     assert files.load_cluster(world.host("c")).stage is Stage.STARTING

@@ -10,7 +10,6 @@ from tests.flow.etcd.rotation import rotation_kit
 from tests.flow.held import crl
 from tests.flow.replace.replace_kit import (
     assert_whole,
-    create_key,
     die,
     five,
     join,
@@ -65,7 +64,6 @@ def test_a_member_that_another_member_invited_is_replaced(tmp_path):
     world.admit("c", "b")
     world.rest(*"abc")
     world.host("a").etcd_at(LOCALHOST).put(b"early", b"kept")
-    create_key(world)
     die(world, "c")
     result = replace(world, "a", "c")
     assert (result["took_over_signing"], result["reset"], result["not_yet"]) == (False, False, [])
@@ -241,7 +239,7 @@ def test_a_local_member_that_survives_alone_keeps_the_mesh(tmp_path):
 
 
 def test_the_founder_of_a_mesh_without_etcd_is_replaced(tmp_path):
-    world = create_key(without_etcd(tmp_path))
+    world = without_etcd(tmp_path)
     die(world, "a")
     assert "etcd" not in run(world, "c", f"mesh replace a --key {key(world)} --dry-run")
     join(world, "x", tokens(replace(world, "c", "a"))["a"], mode="cloud")

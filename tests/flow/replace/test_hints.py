@@ -1,6 +1,7 @@
 """The hints about a dead machine, and the procedures of docs/recovery.md, work as printed."""
 
 import shutil
+from pathlib import Path
 
 import pytest
 
@@ -75,7 +76,7 @@ def test_signer_lost_leads_to_replace(tmp_path):
 
 
 def test_signer_lost_without_a_key_leads_to_a_key_and_then_to_replace(tmp_path):
-    world = three_voters(tmp_path)
+    world = three_voters(tmp_path, has_key=False)
     die(world, "a")
     vote_out(world, "a", "bc")
     world.timers(*"bc")
@@ -86,6 +87,7 @@ def test_signer_lost_without_a_key_leads_to_a_key_and_then_to_replace(tmp_path):
     key = str(world.net.nodes[senior].root / "recovery.key")
     run(world, senior, f"mesh recovery-key {key}")
     output = run(world, "b", f"{again['command'].removeprefix('keel ').replace('FILE', key)} --yes")
+    Path(key).unlink()
     join(world, "x", output)
     assert_whole(world, "bcx", "abc")
 
@@ -167,7 +169,7 @@ def test_a_new_mesh_restores_the_copy_of_a_mesh_that_is_lost(tmp_path):
     run(world, "x", f"mesh etcd restore {copy} --key {key(lost)}")
     assert world.host("y").etcd_at(LOCALHOST).get(b"early") == b"kept"
     recipient = lost.loaded("a").view.recovery_key.recipient
-    run(world, "x", f"mesh recovery-key --recipient {recipient}")
+    run(world, "x", f"mesh recovery-key --recipient {recipient} --replace")
     run(world, "y", f"mesh recovery-key --check {key(lost)}")
 
 

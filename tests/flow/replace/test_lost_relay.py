@@ -134,7 +134,8 @@ def test_a_dead_senior_member_without_a_recovery_key_is_refused_before_any_work(
     assert error["rule"] == "replace-no-right"
     assert error["remedy"] == (
         "the mesh has no recovery key, and only a can add one. If a is running and in your hands,"
-        ' run `keel mesh recovery-key FILE` on a to add a recovery key. Otherwise see "Moving the'
+        ' run `keel mesh recovery-key FILE` on a to add a recovery key. Otherwise see "Voting out'
+        ' a dead senior member" in docs/reference-recovery.md. The last resort is "Moving the'
         ' data into a new mesh" in docs/reference-recovery.md'
     )
 

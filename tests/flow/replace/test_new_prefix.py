@@ -20,7 +20,6 @@ from tests.flow.replace.relay_kit import (
 )
 from tests.flow.replace.replace_kit import (
     command,
-    create_key,
     die,
     hint_of,
     member_names,
@@ -48,7 +47,7 @@ def two_homes(scratch, has_lan=True):
     pass_time(world, 2)
     until_voters(world, "abc")
     world.host("a").etcd_at(LOCALHOST).put(b"early", b"kept")
-    return create_key(world)
+    return world
 
 
 def change_prefix(world):

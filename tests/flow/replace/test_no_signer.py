@@ -62,7 +62,7 @@ def test_the_hint_names_the_old_signer_and_spares_the_new_machine(world):
 
 
 def test_without_a_recovery_key_the_hint_works_with_the_old_disk(tmp_path):
-    world = three_voters(tmp_path)
+    world = three_voters(tmp_path, has_key=False)
     die(world, "a")
     vote_out(world, "a", "bc")
     join_as_a(world)

@@ -105,7 +105,7 @@ def test_a_pending_network_change_comes_first(world):
 
 
 def test_there_must_be_room_for_the_invites(tmp_path):
-    world = without_etcd(tmp_path)
+    world = without_etcd(tmp_path, has_key=False)
     for _ in range(16):
         world.invite("b")
     world.settle()

@@ -25,7 +25,7 @@ pytestmark = pytest.mark.lives
 
 
 def test_the_inviter_replaces_a_member_and_the_others_ask_for_a_key(tmp_path):
-    world = three_voters(tmp_path)
+    world = three_voters(tmp_path, has_key=False)
     die(world, "c")
     error = refused(world, "b", "mesh replace c")
     assert error["rule"] == "replace-no-right"
@@ -35,14 +35,14 @@ def test_the_inviter_replaces_a_member_and_the_others_ask_for_a_key(tmp_path):
 
 
 def test_the_founder_alone_replaces_the_two_members_that_it_invited(tmp_path):
-    world = three_voters(tmp_path)
+    world = three_voters(tmp_path, has_key=False)
     die(world, "bc")
     join_all(world, replace(world, "a", "b c", ""), "xy")
     assert_whole(world, "axy", "abc")
 
 
 def test_a_founder_that_an_earlier_release_voted_out_is_replaced_with_an_export(tmp_path):
-    world = three_voters(tmp_path)
+    world = three_voters(tmp_path, has_key=False)
     passphrase, export = tmp_path / "passphrase", world.net.nodes["a"].root / "export"
     passphrase.write_text("four random words are easy\n")
     run(world, "a", f"mesh etcd signer export {export} --passphrase-file {passphrase}")
@@ -66,7 +66,7 @@ def test_the_senior_member_creates_a_key(tmp_path):
 
 
 def test_without_keys_and_quorum_the_data_moves_into_a_new_mesh(tmp_path):
-    world = three_voters(tmp_path)
+    world = three_voters(tmp_path, has_key=False)
     die(world, "ab")
     error = refused(world, "c", "mesh replace a b")
     assert error["rule"] == "replace-no-signer"
@@ -74,6 +74,7 @@ def test_without_keys_and_quorum_the_data_moves_into_a_new_mesh(tmp_path):
     snapshot = run(world, "c", "mesh etcd reset --only-snapshot")
     run(world, "c", "mesh leave --without-quorum --end-cluster --confirm c --yes")
     run(world, "c", f"mesh create --recovery-key {world.net.nodes['c'].root / 'new.key'}")
+    (world.net.nodes["c"].root / "new.key").unlink()
     for host in "de":
         join(world, host, run(world, "c", "mesh invite"))
     until_voters(world, "cde")

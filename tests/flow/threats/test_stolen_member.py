@@ -33,7 +33,7 @@ from tests.flow.threats.threats_kit import (
 )
 from tests.raises import raises
 
-world = given(three_without_etcd)
+world = given(three_without_etcd, has_key=False)
 cluster = given(three_in_a_cluster)
 
 

@@ -18,18 +18,18 @@ PASSPHRASE = "four random words are easy"
 
 
 @arranged
-def three_without_etcd(scratch):
+def three_without_etcd(scratch, *, has_key=True):
     """a has admitted b and c. x is a machine outside the mesh."""
     world = World(scratch)
-    world.mesh("abc", spare="x", mode="cloud")
+    world.mesh("abc", spare="x", mode="cloud", has_key=has_key)
     world.timers(*"abc", seconds=1)
     return world
 
 
 @arranged
 def three_with_an_export(scratch):
-    """a, b and c are voters. a is the signer, and has exported its keys."""
-    world = three_in_a_cluster(scratch)
+    """a, b and c are voters. a is the signer, and has exported its keys. No recovery key exists."""
+    world = three_in_a_cluster(scratch, has_key=False)
     (home(world) / "passphrase").write_text(PASSPHRASE)
     run(world, "a", f"mesh etcd signer export {export_options(world)}")
     return world

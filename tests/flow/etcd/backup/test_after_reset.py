@@ -12,10 +12,10 @@ from tests.flow.etcd.backup.restore_kit import cluster, fill, live_on, restored,
 from tests.flow.etcd.backup.snapshots_kit import step, taken, wants
 from tests.flow.etcd.cluster.reset_kit import reset
 from tests.flow.faults.stories_reset import die
-from tests.flow.growing import three_in_a_cluster
+from tests.flow.growing import three_with_a_past
 from tests.flow.replace.replace_kit import until_voters
 
-world = given(three_in_a_cluster)
+world = given(three_with_a_past)
 
 
 def reset_alone(world):

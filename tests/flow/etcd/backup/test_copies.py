@@ -33,7 +33,8 @@ from tests.raises import raises
 
 AGE_RECIPIENT = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p"
 
-world = given(three_in_a_cluster)
+world = given(three_in_a_cluster, has_key=False)
+"""Only a mesh without a recovery key makes unencrypted copies, which the tests can compare."""
 
 
 @pytest.fixture
@@ -443,4 +444,4 @@ def test_a_hanging_copy_is_reported_while_it_still_runs(world, far):
     world.net.nodes["a"].proc.answers["systemd-run",] = hang
     now(world)
     assert seen == [[False, False], [True, True]]
-    assert not warned(world, "a")
+    assert [one["code"] for one in warned(world, "a")] == ["signer-unexported"]

@@ -109,7 +109,13 @@ def test_its_copies_are_marked_and_displace_no_readable_copy(world, far):
         typed(world, "a", f"{NOW} --if-due")
     (name,) = far.files().keys() - in_directory.keys()
     assert "_unreadable-" in name
-    assert far.files()[name] == snapshots.path(world.host("a"), taken(world)[0]).read_bytes()
+    newest = snapshots.path(world.host("a"), taken(world)[0])
+    opened = world.node("a").root / "opened.db"
+    copy = opened.with_name("copy")
+    copy.write_bytes(far.files()[name])
+    line = f"{copy} --key {world.recovery_key()} --to {opened}"
+    assert typed(world, "a", f"mesh etcd backup open {line}")[0] == 0
+    assert opened.read_bytes() == newest.read_bytes()
     assert in_directory.items() < far.files().items()
     assert by_command.items() < far.took.items()
 

@@ -70,7 +70,8 @@ def test_a_member_without_etcd_is_refused(world):
     assert document(world, "d", RENEW)[1]["rule"] == "no-intermediate"
 
 
-def test_it_is_refused_when_the_signer_was_removed(world):
+def test_it_is_refused_when_the_signer_was_removed(tmp_path):
+    world = three_in_a_cluster(tmp_path, has_key=False)
     world.off("a")
     vote_out(world, "a", "bc")
     world.timers("b", "c")

@@ -89,7 +89,9 @@ def test_defrag_is_refused_unless_every_member_is_a_healthy_voter(world):
     with pytest.raises(Refused, match="etcd on d is not serving") as caught:
         defrag(world)
     # Without this hint, a lost member would keep the cluster from being defragmented.
-    assert [step.command for step in caught.value.advice.commands] == ["keel mesh remove d"]
+    assert [step.command for step in caught.value.advice.commands] == [
+        "keel mesh remove d --key FILE"
+    ]
     off(world, "c")
     assert refused(world) == "space-unhealthy"
     off(world, "b")

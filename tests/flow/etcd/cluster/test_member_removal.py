@@ -82,6 +82,7 @@ def serves(world, name):
 # --- the checks before a removal
 
 
+@pytest.mark.lives
 def test_a_node_that_is_not_in_etcd_yet_can_be_removed(world):
     world.admit("e")
     assert before(world, "b", "e") == ()

@@ -1,5 +1,7 @@
 """So many voters have lost their data that the others are no quorum. The hints lead to a reset."""
 
+from pathlib import Path
+
 import pytest
 
 from keel.mesh.etcdstate import Lived
@@ -7,7 +9,7 @@ from keel.values.types import LOCALHOST
 from tests.fakes.etcd import UNIT
 from tests.flow.commands import document
 from tests.flow.etcd.cluster.member_replacement_kit import lose
-from tests.flow.growing import four_voters, three_voters
+from tests.flow.growing import four_voters, three_with_a_past
 from tests.flow.held import codes
 from tests.flow.replace.replace_kit import (
     assert_whole,
@@ -53,7 +55,7 @@ def assert_serving(world, names):
     world.timers(*names, seconds=7.0, rounds=2)
     for name in names:
         assert world.host(name).etcd_at(LOCALHOST).get(b"early") == b"kept"
-        assert set(codes(world, name)) <= {"signer-unexported", "etcd-no-fault-tolerance"}
+        assert set(codes(world, name)) <= {"etcd-no-fault-tolerance"}
 
 
 @pytest.mark.parametrize(
@@ -61,10 +63,10 @@ def assert_serving(world, names):
     [
         (four_voters, "abcd", "bc"),
         (four_voters, "abcd", "ab"),
-        (three_voters, "abc", "bc"),
+        (three_with_a_past, "abc", "bc"),
         (three, "abc", "ac"),
     ],
-    ids=["two of four", "the signer of four", "two of three", "the signer, with a key"],
+    ids=["two of four", "the signer of four", "two of three", "the signer of three"],
 )
 def test_the_status_of_every_member_names_the_reset(tmp_path, mesh, names, lost):
     world = mesh(tmp_path)
@@ -88,7 +90,7 @@ def test_the_refusal_of_recover_leads_to_the_newest_log(tmp_path):
 
 
 def test_a_voter_that_was_removed_from_the_mesh_does_not_hide_the_reset(tmp_path):
-    world = three_voters(tmp_path)
+    world = three_with_a_past(tmp_path)
     lose_all(world, "b")
     die(world, "c")
     run(world, "a", "mesh remove c --without-quorum --confirm c")
@@ -112,7 +114,7 @@ def test_replace_on_the_member_without_data_leads_to_the_survivor(tmp_path, dead
 
 def test_without_a_key_a_dead_voter_and_a_signer_without_data_are_repaired(tmp_path):
     """Only the signer a may remove c, but only b has the data."""
-    world = three_voters(tmp_path)
+    world = three_with_a_past(tmp_path, has_key=False)
     die(world, "c")
     lose(world, "a")
     world.timers(*"ab", rounds=2)
@@ -125,11 +127,12 @@ def test_without_a_key_a_dead_voter_and_a_signer_without_data_are_repaired(tmp_p
     world.settle()
     line = again["command"].removeprefix("keel ").replace("FILE", key)
     join(world, "x", run(world, "b", f"{line} --yes"))
+    Path(key).unlink()
     assert_serving(world, "abx")
 
 
 def test_without_a_key_a_dead_senior_member_leaves_the_data_for_a_new_mesh(tmp_path):
-    world = three_voters(tmp_path)
+    world = three_with_a_past(tmp_path, has_key=False)
     die(world, "a")
     lose(world, "b")
     world.timers(*"bc", rounds=2)
@@ -142,7 +145,7 @@ def test_without_a_key_a_dead_senior_member_leaves_the_data_for_a_new_mesh(tmp_p
 @pytest.mark.parametrize("newest", "ab", ids=["on the sound disk", "on a restored disk"])
 def test_voters_with_restored_disks_are_no_quorum(tmp_path, newest):
     """Their etcd may not start, so only a reset helps."""
-    world = three_voters(tmp_path)
+    world = three_with_a_past(tmp_path)
     world.etcd.write_logs(**{name: 1 for name in "abc" if name != newest})
     for name in "bc":
         world.net.nodes[name].units.stop(UNIT)
@@ -155,7 +158,7 @@ def test_voters_with_restored_disks_are_no_quorum(tmp_path, newest):
 
 
 def test_without_any_data_the_reset_names_a_snapshot(tmp_path):
-    world = three_voters(tmp_path)
+    world = three_with_a_past(tmp_path)
     lose_all(world, "abc")
     error = refusal(world, "a", command(hint_of(world, "a", "etcd-no-quorum"), RESET))
     assert error["rule"] == "reset-no-data"

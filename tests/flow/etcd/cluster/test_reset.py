@@ -35,7 +35,7 @@ from tests.flow.commands import document, typed
 from tests.flow.etcd.cluster.member_replacement_kit import refused
 from tests.flow.etcd.cluster.reset_kit import RESET_DONE, reset
 from tests.flow.faults.stories_reset import die, led, two_left
-from tests.flow.growing import three_voters
+from tests.flow.growing import three_with_a_past
 from tests.raises import raises
 
 ASIDE = "var/lib/keel-etcd/data."
@@ -43,7 +43,7 @@ ASIDE = "var/lib/keel-etcd/data."
 
 @pytest.fixture
 def world(tmp_path):
-    made = three_voters(tmp_path)
+    made = three_with_a_past(tmp_path)
     made.etcd.write_logs()
     return made
 
@@ -240,6 +240,7 @@ def test_no_temporary_etcd_starts_without_the_revocation_list(world):
     assert reset_flow.save_only(host)[1].keys == 1
 
 
+@pytest.mark.lives
 def test_the_snapshot_of_a_learner_has_no_key_count(world):
     world.etcd.catch_up_seconds = 1e9
     world.join("d", world.invite("a"))

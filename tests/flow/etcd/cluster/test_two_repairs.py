@@ -95,7 +95,7 @@ def test_the_dry_run_beside_a_learner_changes_nothing(world):
 
 def test_a_new_root_and_a_replacement_do_not_wait_for_each_other(tmp_path):
     """The new signer waits for the restarts, and the restarts need every voter's consent."""
-    world = four_voters(tmp_path)
+    world = four_voters(tmp_path, has_key=False)
     off(world, "a")
     vote_out(world, "a", "bcd")
     world.timers(*"bcd", seconds=7.0)
@@ -111,7 +111,7 @@ def test_a_new_root_and_a_replacement_do_not_wait_for_each_other(tmp_path):
 
 def test_a_new_root_and_a_learner_without_a_record_do_not_wait_for_each_other(tmp_path):
     """The new signer waits for the restarts, and the learner cannot start until it signs."""
-    world = three_voters(tmp_path)
+    world = three_voters(tmp_path, has_key=False)
     world.join("d", world.invite("a"))
     world.sync("a")
     signer = world.net.nodes["a"]

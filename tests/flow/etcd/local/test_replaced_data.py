@@ -12,11 +12,11 @@ from tests.fakes.etcd import UNIT
 from tests.flow.arranged import given
 from tests.flow.etcd.cluster.member_replacement_kit import own_id, recover, refused, whole_again
 from tests.flow.etcd.cluster.reset_kit import RESET_DONE, reset
-from tests.flow.growing import FOUNDERS, the_cluster, three_voters
+from tests.flow.growing import FOUNDERS, the_cluster, three_with_a_past
 from tests.flow.held import warned
 
 pytestmark = pytest.mark.lives
-world = given(three_voters)
+world = given(three_with_a_past)
 
 
 def restore_by_hand(world, name, *, cluster=None, member=None, term=1):

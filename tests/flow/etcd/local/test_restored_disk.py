@@ -15,7 +15,7 @@ from tests.fakes.etcd import UNIT
 from tests.flow.arranged import arranged, given
 from tests.flow.commands import document, typed
 from tests.flow.etcd.cluster.reset_kit import reset
-from tests.flow.growing import three_voters
+from tests.flow.growing import three_with_a_past
 from tests.flow.held import codes, warned
 from tests.flow.monitoring.status_kit import formed
 from tests.flow.replace.replace_kit import die
@@ -30,7 +30,7 @@ def two_members(scratch):
 
 
 pair = given(two_members)
-three = given(three_voters)
+three = given(three_with_a_past)
 
 
 def test_another_member_remembers_the_highest_published_disk_age(pair):

@@ -9,7 +9,7 @@ from tests.flow.world import World
 def without_signer(scratch):
     """A cluster of four whose signer is permanently lost, and was removed by votes."""
     world = World(scratch)
-    world.cluster("abcd", spare="e")
+    world.cluster("abcd", spare="e", has_key=False)
     world.timers(*"abcd")
     world.off("a")
     vote_out(world, "a", "bcd")

@@ -15,7 +15,7 @@ from tests.flow.arranged import given
 from tests.flow.commands import document, typed
 from tests.flow.growing import three_in_a_cluster
 
-world = given(three_in_a_cluster)
+world = given(three_in_a_cluster, has_key=False)
 
 ON_THE_SIGNER = ["replace-ca-now --confirm a", "rotate-ca start", "signer move b"]
 

@@ -56,6 +56,7 @@ def test_a_member_that_missed_a_record_follows_the_next(world):
     assert files.load_signing_record(world.host("c")).signs == 2
 
 
+@pytest.mark.lives
 def test_a_damaged_record_is_replaced_from_the_roster(world):
     decide(world, "a", 1, 2, 1)
     told(world)

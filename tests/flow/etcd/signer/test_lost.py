@@ -25,6 +25,11 @@ WRONG = ("keel mesh leave", "`keel mesh etcd form` to ", "`keel mesh sync`, then
 world = given(without_signer)
 
 
+def besides_the_key(world, name):
+    """The warnings of a mesh that has voted, and so has no recovery key."""
+    return [one for one in warned(world, name) if one["code"] != "signer-unexported"]
+
+
 def end(world, name):
     """The expiry of the member's intermediate certificate, which only a signer can renew."""
     granted = files.load_intermediate(world.host(name))
@@ -34,7 +39,7 @@ def end(world, name):
 def test_every_member_reports_the_lost_signer_and_the_first_expiry(world):
     first = min("bcd", key=lambda one: (end(world, one), one))
     for name in "bcd":
-        (found,) = warned(world, name)
+        (found,) = besides_the_key(world, name)
         assert (found["code"], found["severity"]) == ("signer-lost", "critical")
         assert found["text"] == (
             "the signer, a, was removed from the mesh. Until it is replaced, no node can join etcd,"
@@ -78,7 +83,7 @@ def test_a_join_reports_that_the_signer_was_removed(world):
 
 def test_no_command_gives_useless_advice_to_a_node_that_joined_without_a_signer(world):
     joined(world)
-    (found,) = warned(world, "e")
+    (found,) = besides_the_key(world, "e")
     assert found["code"] == "signer-lost"
     assert "expires first, at " in found["text"]
     assert document(world, "e", "mesh etcd status")[1]["etcd"]["waiting"] == []
@@ -93,7 +98,7 @@ def test_no_command_gives_useless_advice_to_a_node_that_joined_without_a_signer(
     status, text = advice(world, "d", "mesh etcd recover")
     assert (status, "the signer a was removed" in text) == (3, True)
     world.net.lose("request", source="e", path="/v1/etcd", count=99)
-    (found,) = warned(world, "e")
+    (found,) = besides_the_key(world, "e")
     assert found["text"].endswith(". No member reported when its certificate expires")
 
 
@@ -105,9 +110,9 @@ def days(world, count):
 def test_a_renewal_without_a_signer_is_not_reported_as_a_second_failure(world):
     """signer-lost already has the date. certificate-ends repeats it in the last week."""
     days(world, 300)
-    assert [one["code"] for one in warned(world, "b")] == ["signer-lost"]
+    assert [one["code"] for one in besides_the_key(world, "b")] == ["signer-lost"]
     days(world, 60)
-    found = warned(world, "b")
+    found = besides_the_key(world, "b")
     assert {one["code"] for one in found} == {"signer-lost", "certificate-ends"}
     assert [one["remedy"] for one in found if "tend" in one["remedy"]] == []
 
@@ -115,8 +120,7 @@ def test_a_renewal_without_a_signer_is_not_reported_as_a_second_failure(world):
 @pytest.mark.parametrize("option", ["", " --dry-run"])
 def test_removing_the_signer_first_prints_the_consequences(fresh, option):
     fresh.mesh("abc")
-    key = fresh.net.nodes["a"].root / "recovery.key"
-    typed(fresh, "a", f"mesh recovery-key {key}")
+    key = fresh.recovery_key()
     fresh.net.nodes["a"].power_off()
     before = fresh.loaded("b").roster
     typed(fresh, "b", f"mesh remove a --key {key}{option}")
@@ -129,7 +133,7 @@ def test_without_a_cluster_nothing_is_lost_and_a_new_root_can_be_made(fresh):
     """Only the signer ever had a certificate."""
     for name in "abcd":
         fresh.node(name, mode="cloud_advanced" if name == "a" else "cloud")
-    fresh.create("a")
+    fresh.create("a", has_key=False)
     for name in "bcd":
         fresh.admit(name)
     fresh.net.nodes["a"].power_off()
@@ -159,13 +163,13 @@ def test_the_warning_about_an_offline_signer_says_what_stops_working(fresh):
         " certificate is revoked. This node can renew its own certificates without the signer"
         f" until {end(fresh, 'b')}"
     )
-    assert "If a is permanently lost, run `keel mesh replace a`" in found["remedy"]
+    assert "If a is permanently lost, run `keel mesh replace a --key FILE`" in found["remedy"]
 
 
 def test_without_a_cluster_a_member_of_the_old_root_must_join_again(fresh):
     for name in "abcd":
         fresh.node(name, mode="cloud_advanced" if name in "ab" else "cloud")
-    fresh.create("a")
+    fresh.create("a", has_key=False)
     for name in "bcd":
         fresh.admit(name)
     fresh.timers(*"abcd")
@@ -175,7 +179,7 @@ def test_without_a_cluster_a_member_of_the_old_root_must_join_again(fresh):
     for name in "cd":
         fresh.make_capable(name)
     fresh.timers(*"bcd")
-    (wait,) = warned(fresh, "b")
+    (wait,) = besides_the_key(fresh, "b")
     assert wait["code"] == "etcd-waits"
     assert "`keel mesh etcd form`" in wait["remedy"]
     for name in "bc":
@@ -341,7 +345,7 @@ def test_the_removed_signer_leaves_without_losing_a_file_and_names_the_key_s_pat
     assert typed(told, "a", f"mesh join --token-file {token}")[0] == 0
     told.settle()
     told.timers(rounds=3)
-    assert [one["code"] for one in warned(told, "a")] == ["signer-lost"]
+    assert [one["code"] for one in besides_the_key(told, "a")] == ["signer-lost"]
     assert {one.display for one in told.loaded("c").view.members} == set("abcd")
 
 

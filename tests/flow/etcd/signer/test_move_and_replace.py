@@ -313,7 +313,7 @@ def test_an_export_is_one_file_that_needs_the_passphrase(world):
     ]
     status, out, err = typed(world, "b", f"{line} --passphrase-file {root}/words")
     assert (status, out) == (0, "Made this node the signer instead of a.")
-    assert err == ["keel: hint: if a is permanently lost, run `keel mesh replace a`"]
+    assert err == ["keel: hint: if a is permanently lost, run `keel mesh replace a --key FILE`"]
 
 
 def test_an_export_makes_a_certificate_for_a_week_anywhere(world):
@@ -365,6 +365,7 @@ def test_bundle_refuses_a_file_that_is_not_an_export(world, file, expected):
     assert "`keel mesh etcd signer export`" in err[1]
 
 
+@pytest.mark.lives
 def test_bundle_refuses_an_export_that_is_older_than_the_root(world):
     exported(world)
     decide(world, "a", 2, 2, 1)
@@ -377,19 +378,11 @@ def test_bundle_refuses_an_export_that_is_older_than_the_root(world):
 
 
 @pytest.mark.lives
-def test_a_missing_recovery_key_is_a_warning_after_a_week_even_with_an_export(world):
-    def told():
-        codes = [one["code"] for one in document(world, "a", "mesh status")[1]["warnings"]]
-        return "signer-unexported" in codes
-
-    assert not told()
-    world.net.clock.leap(8 * 86400)
-    world.net.clock.sleep(30)
-    assert told()
+def test_an_export_does_not_end_the_warning_about_a_missing_recovery_key(tmp_path):
+    world = three_voters(tmp_path, has_key=False)
     assert exported(world)[0] == 0
-    assert told()
-    assert typed(world, "a", f"mesh recovery-key {world.net.nodes['a'].root}/recovery.key")[0] == 0
-    assert not told()
+    codes = [one["code"] for one in document(world, "a", "mesh status")[1]["warnings"]]
+    assert codes == ["signer-unexported"]
 
 
 def test_the_signer_command_shows_the_signer_and_the_first_expiry(world):

@@ -21,7 +21,7 @@ REPLACE = "mesh etcd signer replace"
 
 @pytest.fixture
 def world(tmp_path):
-    made = three_voters(tmp_path)
+    made = three_voters(tmp_path, has_key=False)
     gone(made)
     return made
 
@@ -134,7 +134,7 @@ def dies_while_it_replaces_the_root(world, survivors):
 @pytest.mark.lives
 @pytest.mark.parametrize(("mesh", "survivors"), [(three_voters, "bc"), (five_voters, "bcde")])
 def test_a_new_root_ends_the_unfinished_replacement_of_the_dead_signer(tmp_path, mesh, survivors):
-    world = mesh(tmp_path)
+    world = mesh(tmp_path, has_key=False)
     dies_while_it_replaces_the_root(world, survivors)
     for line in (f"{REPLACE} --dry-run", REPLACE):
         assert "etcd is unavailable until" in " ".join(typed(world, "b", line)[1].split())
