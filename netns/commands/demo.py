@@ -72,6 +72,8 @@ def form(lab: Lab, everyone: tuple[Name, ...]) -> None:
     last = everyone[-1]
     title(f"Creating a mesh on {first}, and joining {' and '.join(others)}")
     show(lab, first, "keel mesh create")
+    mesh.take_key(lab, first)
+    sys.stdout.write(f"The demo has moved {mesh.KEY_FILE} out of the mesh.\n")
     for name in others:
         sys.stdout.write(f"{first}# keel mesh invite\n")
         token = mesh.invite(lab, first)

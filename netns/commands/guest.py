@@ -122,6 +122,7 @@ def bbr_module(lab: Lab, report: Report) -> None:
     report.expect(not BBR_MODULE.exists(), "tcp_bbr is not loaded before the mesh exists")
     keel_mesh(lab, report, A, "create")
     report.expect(BBR_MODULE.exists(), "`keel mesh create` has loaded tcp_bbr")
+    mesh.take_key(lab, A)
 
     lab.put(A, "/etc/systemd/system/keel-mesh.service.d/route.conf", SHOW_ROUTE)
     lab.kill(A)

@@ -22,7 +22,7 @@ from netns.steps import etcdcluster, hints, mesh, tunnels
 from netns.steps.diagnosis import (
     DOCTOR,
     SETTLE_SECONDS,
-    add_key_and_copies,
+    add_copies,
     examine,
     expect_doubt,
     expect_first,
@@ -90,7 +90,7 @@ def run(lab: Lab, report: Report) -> None:
     hints.run_steps(lab, report, obstacles_to_a_join, other_etcd, slow_disk)
     mesh.join_all(lab, EVERYONE)
     etcdcluster.wait_for_voters(lab, EVERYONE)
-    add_key_and_copies(lab, report, A)
+    add_copies(lab, report, A)
     expect_none(lab, report, *EVERYONE)
     expect_results(lab, report, A, routes="ok", firewall="ok")
     report.note(f"a# keel mesh doctor\n{lab.exec(A, DOCTOR).stdout}")

@@ -17,7 +17,6 @@ from netns.steps import etcdcluster, mesh
 
 NAME = "etcd_copies"
 LINK = "5ms,0ms,0%"
-JOINED = True
 
 A, B, C = EVERYONE = names(3)
 ETCD = ("keel", "mesh", "etcd")
@@ -33,6 +32,7 @@ AS_USER = ("setpriv", "--reuid=nobody", "--regid=nogroup", "--clear-groups")
 
 
 def run(lab: Lab, report: Report) -> None:
+    mesh.join_all(lab, EVERYONE, with_key=False)  # With a key, no copy would be unencrypted.
     etcdcluster.wait_for_voters(lab, EVERYONE)
     # No timer may start the unit with a spec that the scenario is about to replace.
     shell(lab, "systemctl stop keel-mesh-etcd.timer keel-mesh-etcd-fast.timer")

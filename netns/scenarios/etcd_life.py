@@ -66,6 +66,7 @@ def three_voters(lab: Lab, report: Report) -> None:
     for name in (B, C):
         mesh.join(lab, name, mesh.invite(lab, A))
     etcdcluster.wait_for_voters(lab, (A, B, C))
+    etcdcluster.rejoin_as_learner(lab, B)
     for name in EVERYONE:
         lab.set_link(name, STANDARD)
     report.note("three voters")

@@ -38,7 +38,7 @@ def run(lab: Lab, report: Report) -> None:
     for name in (A, B, C):
         etcdoptions.write(lab, name, f"quota_mb: {QUOTA_MB}")
     mesh.join_all(lab, (A, B, C))
-    replacing.bring_key(lab, A, replacing.create_key(lab, A, report.note))
+    replacing.bring_key(lab, A, mesh.recovery_key(lab))
     lab.exec(A, ["keel", "mesh", "etcd", "leader", A])
     grow(lab, report, [A], "dbSizeInUse", LARGE_MB)
     refuses_small_quota(lab, report)

@@ -67,6 +67,7 @@ def run(lab: Lab, report: Report) -> None:
     for name in (B, C):
         mesh.join(lab, name, mesh.invite(lab, A))
     etcdcluster.wait_for_voters(lab, (A, B, C))
+    etcdcluster.rejoin_as_learner(lab, C)
     old = etcdcluster.cluster(lab, A)
     revoke_a_program(lab)
     acked = destroyed_under_a_writer(lab, report)

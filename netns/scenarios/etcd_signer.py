@@ -23,7 +23,6 @@ from netns.steps import etcdcluster, mesh, replacing
 
 NAME = "etcd_signer"
 LINK = "5ms,0ms,0%"
-JOINED = True
 
 EVERYONE = names(3)
 A, B, C = EVERYONE
@@ -36,6 +35,7 @@ PROVIDE = ["keel", "mesh", "etcd", "credentials", "backup", "--owner", "backup"]
 
 
 def run(lab: Lab, report: Report) -> None:
+    mesh.join_all(lab, EVERYONE, with_key=False)
     etcdcluster.wait_for_voters(lab, EVERYONE)
     lab.exec(A, [*SIGNER, "export", KEYS, *BY_STDIN], input=WORDS)
     keys = lab.exec(A, ["base64", KEYS]).stdout

@@ -40,7 +40,7 @@ DROP_IN = "/etc/systemd/system/etcd.service.d/override.conf"
 
 def run(lab: Lab, report: Report) -> None:
     mesh.join_all(lab, EVERYONE)
-    key = replacing.create_key(lab, A, report.note)
+    key = mesh.recovery_key(lab)
     etcdcluster.wait_for_write(lab, A, "key", "in the snapshot", PATIENCE_SECONDS)
     for name in EVERYONE:
         lab.exec(name, etcdcluster.TEND)

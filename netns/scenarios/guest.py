@@ -81,7 +81,7 @@ printf '[Interface]\\nPrivateKey = %s\\n' $(wg genkey) > /etc/wireguard/vpn0.con
 def run(lab: Lab, report: Report) -> None:
     tunnels.join_through_first(lab, SERVERS)
     etcdcluster.wait_for_voters(lab, SERVERS)
-    key = replacing.create_key(lab, A, report.note)
+    key = mesh.recovery_key(lab)
     add_guests(lab, report)
     guest_faults.cause_and_cure(lab, report)
     services(lab, report)

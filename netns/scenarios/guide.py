@@ -17,7 +17,7 @@ from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name, names, node
 from netns.scenario import Report, ping
-from netns.steps import bridges, etcdcluster, manual, mesh, replacing
+from netns.steps import bridges, etcdcluster, hints, manual, mesh, replacing
 from netns.steps.alerts import SPEC
 
 NAME = "guide"
@@ -44,6 +44,7 @@ def run(lab: Lab, report: Report) -> None:
         mesh.join(lab, name, mesh.invite(lab, A))
     mesh.wait_for_cluster(lab, (A, B, C))
     etcdcluster.wait_for_voters(lab, (A, B, C))
+    store_key(lab, report)
     set_up(lab, report)
     address = bridges.address(lab, A)
     replace(lab, report)
@@ -56,6 +57,18 @@ def prepare(lab: Lab) -> None:
     lab.put(C, "/root/webhook.py", (Path(inside.__file__).parent / "webhook.py").read_text())
     quiet = "--property=StandardError=null"  # The server logs each path, which is the secret.
     lab.exec(C, ["systemd-run", quiet, "python3", "/root/webhook.py", str(PORT), RECEIVED])
+
+
+def store_key(lab: Lab, report: Report) -> None:
+    """The sync finds the key and its absence, although its sandbox hides /root."""
+    sync = ["systemctl", "start", "keel-mesh-sync.service"]
+    lab.exec(A, sync)
+    warnings = [hints.expect_raised(lab, report, name, "signer-unexported") for name in (A, B, C)]
+    report.expect(mesh.KEY_FILE in warnings[0].hint, "a's hint names the file")
+    mesh.take_key(lab, A)
+    lab.exec(A, sync)
+    for warning in warnings:
+        warning.expect_cleared()
 
 
 def set_up(lab: Lab, report: Report) -> None:
@@ -83,7 +96,7 @@ def set_up(lab: Lab, report: Report) -> None:
 
 def replace(lab: Lab, report: Report) -> None:
     replacing.wait_for_copies(lab, (A, B, C))
-    replacing.bring_key(lab, B, lab.exec(A, ["cat", replacing.KEY_FILE]).stdout)
+    replacing.bring_key(lab, B, mesh.recovery_key(lab))
     lab.kill(A)
     lab.put(D, "/root/token", replacing.replace(lab, B, [A], report.note)[A], mode=0o600)
     terminal = f"({TYPING}) | script --quiet --return --command '{JOIN}' /dev/null"

@@ -171,6 +171,7 @@ def waits_for_quorum(lab: Lab) -> bool:
 def power_cut(lab: Lab, report: Report) -> None:
     """All members lose power at once. After the boot, the mesh and etcd recover automatically."""
     etcdcluster.wait_for_voters(lab, EVERYONE)
+    etcdcluster.rejoin_as_learner(lab, C)
     before = etcdcluster.expect_one_cluster(lab, report, EVERYONE, "before")
     addresses = {name: mesh.status(lab, name)["self"]["address"] for name in EVERYONE}
     lab.kill(*EVERYONE)

@@ -66,7 +66,7 @@ def behind_nat(lab: Lab, report: Report, path: str) -> None:
 
 
 def ask_doctor(lab: Lab, report: Report) -> None:
-    diagnosis.add_key_and_copies(lab, report, A)
+    diagnosis.add_copies(lab, report, A)
     diagnosis.expect_first(lab, report, B, "path-relayed")
     expect_kinds(lab, report, {A: "none", B: "changes-port", C: "keeps-port"})
     mesh.join(lab, D, mesh.invite(lab, A))

@@ -39,6 +39,7 @@ def run(lab: Lab, report: Report) -> None:
         poison(lab, report, name)
     output = lab.exec(A, ["env", *VARIABLES, "keel", "mesh", "create"])
     report.expect(output.returncode == 0, "a has created the mesh")
+    mesh.take_key(lab, A)
     for name in (B, C):
         token = mesh.invite(lab, A)
         argv = ["env", *VARIABLES, "keel", "mesh", "join", "--token-file", "-"]

@@ -14,7 +14,7 @@ from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name, Nat, names
 from netns.scenario import Report
-from netns.steps import etcdcluster, etcdoptions, mesh
+from netns.steps import etcdcluster, etcdoptions, mesh, replacing
 
 A, B, C, D = EVERYONE = names(4)
 
@@ -25,15 +25,14 @@ NAT = {B: Nat.RANDOM, D: Nat.RANDOM}
 JOINED = True
 MIXED = (A, B)
 
-KEY = "/root/recovery.key"
-
 
 def run(lab: Lab, report: Report) -> None:
     etcdcluster.wait_for_voters(lab, EVERYONE)
     forgotten_apply(lab, report)
     overridden_quota(lab, report)
-    lab.exec(A, ["keel", "mesh", "recovery-key", KEY], timeout=PATIENCE_SECONDS)
-    lab.put(B, KEY, lab.exec(A, ["cat", KEY]).stdout, mode=0o600)
+    key = replacing.create_key(lab, A, report.note)
+    for name in (A, B):
+        replacing.bring_key(lab, name, key)
     lab.exec(D, ["keel", "mesh", "etcd", "leader", D])
     paths = {member["name"]: member["path"] for member in mesh.status(lab, B)["members"]}
     report.expect(paths[D] == "relayed", "b reaches d through a relay")
@@ -86,7 +85,7 @@ def remove(lab: Lab, report: Report, name: Name, *, on: Name) -> None:
     voters = len(etcdcluster.cluster(lab, C).members)
     key = lab.exec(name, ["wg", "show", "keel0", "public-key"]).stdout.strip()
     begun = time.monotonic()
-    argv = ["keel", "mesh", "remove", name, "--key", KEY, "--json"]
+    argv = ["keel", "mesh", "remove", name, "--key", replacing.KEY_FILE, "--json"]
     done = json.loads(lab.exec(on, argv, timeout=PATIENCE_SECONDS).stdout)
     took = time.monotonic() - begun
     report.expect(done["member_told"], f"{on} has removed {name} and told it, in {took:.0f} s")

@@ -26,11 +26,10 @@ RENEW = ["keel", "mesh", "etcd", "renew"]
 
 
 def run(lab: Lab, report: Report) -> None:
-    mesh.join_all(lab, (A, B, C), with_key=True)
+    mesh.join_all(lab, (A, B, C))
     lab.exec(B, RENEW)
     replacing.provide(lab, B, replacing.SURVIVING_PROGRAM)
-    has_key = lab.exec(A, ["test", "-e", replacing.KEY_FILE], check=False).returncode == 0
-    key = replacing.take_key(lab, A) if has_key else replacing.create_key(lab, A, report.note)
+    key = mesh.recovery_key(lab)
     certificates = replacing.certificates_that_die(lab, report, A, (A, B, C), signer=A)
     replacing.bring_key(lab, B, key)
     writer = Writer(lab, B)

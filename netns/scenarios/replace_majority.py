@@ -24,8 +24,9 @@ DURING_THE_RESET = "Applying etcd's log"
 
 def run(lab: Lab, report: Report) -> None:
     mesh.join_all(lab, (A, B, C))
+    etcdcluster.rejoin_as_learner(lab, C)
     replacing.provide(lab, C, replacing.SURVIVING_PROGRAM)
-    key = replacing.create_key(lab, A, report.note)
+    key = mesh.recovery_key(lab)
     etcdcluster.rotate(lab, A, "start", "--follow")
     found = etcdcluster.rotate(lab, A, "drop-old", "--follow")
     report.expect(found["phase"] == "idle", f"etcd has a new root: {found}")

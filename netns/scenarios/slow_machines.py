@@ -38,7 +38,8 @@ def run(lab: Lab, report: Report) -> None:
     for name in EVERYONE:
         alerts.add_channel(lab, name)
     with slowed(lab):
-        lab.exec(A, mesh.CREATE_WITHOUT_KEY, timeout=COMMAND_SECONDS)
+        lab.exec(A, mesh.CREATE, timeout=COMMAND_SECONDS)
+        mesh.take_key(lab, A)
         for name in (B, C):
             token = keel_mesh(lab, report, A, "invite")
             keel_mesh(lab, report, name, "join", "--token-file", "-", input=token)

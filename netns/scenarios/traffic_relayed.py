@@ -17,7 +17,7 @@ from netns.scenarios.doctor import install_ufw, shell
 from netns.steps import batches, etcdcluster, hints, mesh, tunnels
 from netns.steps.diagnosis import (
     DOCTOR,
-    add_key_and_copies,
+    add_copies,
     examine,
     expect_doubt,
     expect_first,
@@ -62,7 +62,7 @@ MESH_PORTS = "iifname keel0 tcp dport { 2379, 2380, 4780 } accept"
 def run(lab: Lab, report: Report) -> None:
     mesh.join_all(lab, EVERYONE)
     etcdcluster.wait_for_voters(lab, EVERYONE)
-    add_key_and_copies(lab, report, A)
+    add_copies(lab, report, A)
     expect_healthy(lab, report, *EVERYONE)
     report.note(f"b# keel mesh doctor\n{lab.exec(B, DOCTOR).stdout}")
     if lab.backends()["wireguard"] == "wireguard-go":  # The kernel's WireGuard sends no batches.

@@ -37,7 +37,7 @@ def run(lab: Lab, report: Report) -> None:
     lab.exec(A, ["sysctl", "-q", "net.ipv6.conf.default.disable_ipv6=1"])
     lab.exec(B, ["sh", "-euc", LINK_TO_DISK])
     lab.put(B, LOGIN_SETTINGS, "umask 077\n")
-    mesh.join_all(lab, everyone, with_key=True)
+    mesh.join_all(lab, everyone)
     etcdcluster.expect_one_cluster(lab, report, everyone, "from")
     for name in everyone:
         failed = lab.exec(name, ["systemctl", "--failed", "--plain", "--no-legend"]).stdout

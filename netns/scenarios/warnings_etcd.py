@@ -9,7 +9,7 @@ from netns.machines.lab import ExecFailed, Lab
 from netns.machines.process import PATIENCE_SECONDS, run as run_on_host
 from netns.network.topology import names
 from netns.scenario import Report
-from netns.steps import etcdcluster, hints, mesh
+from netns.steps import etcdcluster, hints, mesh, replacing
 from netns.steps.slow_disk import leader_slowed
 
 NAME = "warnings_etcd"
@@ -18,7 +18,6 @@ JOINED = True
 
 A, B, C = EVERYONE = names(3)
 PASSWORD = "root of etcd"
-KEY = "/root/recovery.key"
 LAST_PASS = """
 systemctl stop 'keel-*.timer' 'keel-mesh-*.service'
 "$@"
@@ -99,15 +98,16 @@ def timers_stopped(lab: Lab, report: Report) -> None:
 def signer_lost(lab: Lab, report: Report) -> None:
     """The signer's machine is permanently lost and is removed."""
     etcdcluster.wait_for_voters(lab, EVERYONE)
-    lab.exec(A, ["keel", "mesh", "recovery-key", KEY])
-    lab.put(B, KEY, lab.exec(A, ["cat", KEY]).stdout, mode=0o600)
+    replacing.bring_key(lab, B, mesh.recovery_key(lab))
     lab.kill(A)
     etcdcluster.wait_for_write(lab, B, "without", "a", PATIENCE_SECONDS)
     for name in (B, C):
         hints.expect_raised(lab, report, name, "member-down")
-    lab.exec(B, ["keel", "mesh", "remove", A, "--key", KEY, "--confirm", A])
+    lab.exec(B, ["keel", "mesh", "remove", A, "--key", replacing.KEY_FILE, "--confirm", A])
     warnings = [hints.expect_raised(lab, report, name, "signer-lost") for name in (B, C)]
-    replace = warnings[0].command(f"keel mesh replace {A} --key").replace("FILE", KEY)
+    replace = (
+        warnings[0].command(f"keel mesh replace {A} --key").replace("FILE", replacing.KEY_FILE)
+    )
     lab.exec(B, [*replace.split(), "--yes"])
     for warning in warnings:
         warning.expect_cleared()

@@ -39,7 +39,7 @@ def form_long_ago(lab: Lab, report: Report) -> None:
     for name in EVERYONE:
         clock.older_keel(lab, name)
         clock.shift(lab, name, AGO)
-    lab.exec(A, clock.shifted(mesh.CREATE_WITHOUT_KEY, AGO))
+    mesh.create_earlier(lab, A, AGO)
     for name in (B, C):
         token = lab.exec(A, clock.shifted(["keel", "mesh", "invite"], AGO)).stdout.strip()
         joined = mesh.try_join(lab, name, token, clock=AGO)

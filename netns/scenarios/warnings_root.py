@@ -49,7 +49,7 @@ def create_long_ago(lab: Lab) -> None:
     ago = f"-{(ROOT_LIFE - LEFT).total_seconds():.0f}"
     clock.older_keel(lab, A)
     clock.shift(lab, A, ago)
-    lab.exec(A, clock.shifted(mesh.CREATE_WITHOUT_KEY, ago))
+    mesh.create_earlier(lab, A, ago)
     clock.restore(lab, A)
     lab.reboot(A)
     lab.exec(A, etcdcluster.TEND)

@@ -65,10 +65,8 @@ def expect_doubt(lab: Lab, report: Report, name: Name, chain: str) -> hints.Rais
     return hints.Raised(lab=lab, report=report, name=name, code="firewall", hint=last)
 
 
-def add_key_and_copies(lab: Lab, report: Report, name: Name) -> None:
-    """Follow the last two hints that a new cluster gets."""
-    key = expect_first(lab, report, name, "recovery-key-missing")
-    lab.exec(name, ["sh", "-c", key.command("keel mesh recovery-key").replace("FILE", "/root/key")])
+def add_copies(lab: Lab, report: Report, name: Name) -> None:
+    """Follow the last hint that a new cluster gets."""
     copies = expect_first(lab, report, name, "copy-missing")
     lab.put(name, "/root/copy.sh", "#!/bin/sh\ncat >/root/copy\n", mode=0o755)
     setting = "backup: {copies: [{type: command, argv: [/root/copy.sh]}]}"

@@ -139,6 +139,19 @@ def wait_for_voters(lab: Lab, names: Sequence[Name], seconds: float = BOOTSTRAP_
         lab.wait(partial(is_voter, lab, name), seconds, f"{name} to be a voter")
 
 
+def rejoin_as_learner(lab: Lab, name: Name) -> None:
+    """Give a cluster of founders a past: the voter loses its data, and joins again as a learner."""
+    wait_for_voters(lab, (name,))
+    lose = "systemctl stop etcd.service; rm -r /var/lib/keel-etcd/data/member"
+    lab.exec(name, without_passes("sh", "-euc", lose))
+
+    def recovers() -> bool:  # Without this member, the other voters may first need an election.
+        return lab.exec(name, ["keel", "mesh", "etcd", "recover"], check=False).returncode == 0
+
+    lab.wait(recovers, PATIENCE_SECONDS, f"{name} to recover")
+    wait_for_voters(lab, (name,))
+
+
 def expect_one_cluster(lab: Lab, report: Report, names: Sequence[Name], key: str) -> Cluster:
     """Check that these members are the only voters of one cluster. Raises Failed.
 

@@ -15,6 +15,7 @@ from typing import Any
 
 from netns import clock as shift, inside
 from netns.images.image import say
+from netns.machines import anchor
 from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Mode, Name
@@ -27,6 +28,7 @@ CREATE_WITHOUT_KEY = [
     (Path(inside.__file__).parent / "create_without_key.py").read_text(),
 ]
 """Runs in the Python beside the command `keel`, which may be in a virtual environment."""
+KEY_FILE = "/root/recovery.key"
 STATE = "var/lib/keel/mesh"
 
 Status = dict[str, Any]
@@ -36,9 +38,41 @@ def version(lab: Lab, name: Name) -> str:
     return lab.exec(name, ["keel", "--version"]).stdout.strip()
 
 
-def create(lab: Lab, name: Name, *, with_key: bool = False) -> None:
-    """Create the mesh. Most stories add the recovery key later, or are about a mesh without one."""
+def create(lab: Lab, name: Name, *, with_key: bool = True) -> None:
+    """Create the mesh, and move its recovery key off the machine, as the guide says."""
     lab.exec(name, CREATE if with_key else CREATE_WITHOUT_KEY, timeout=JOIN_SECONDS)
+    # The releases up to 0.11.0 make no key.
+    if lab.exec(name, ["test", "-e", KEY_FILE], check=False).returncode == 0:
+        take_key(lab, name)
+
+
+def create_earlier(lab: Lab, name: Name, clock: str) -> None:
+    """Like `create`, with the command's clock shifted."""
+    lab.exec(name, shift.shifted(CREATE, clock), timeout=JOIN_SECONDS)
+    take_key(lab, name)
+
+
+def take_key(lab: Lab, name: Name) -> str:
+    """Move the recovery key from a member to the operator, and return the key."""
+    key = lab.exec(name, ["cat", KEY_FILE]).stdout
+    _key_copy(lab).parent.mkdir(parents=True, exist_ok=True)
+    _key_copy(lab).write_text(key)
+    lab.exec(name, ["rm", KEY_FILE])
+    return key
+
+
+def has_recovery_key(lab: Lab) -> bool:
+    return _key_copy(lab).exists()
+
+
+def recovery_key(lab: Lab) -> str:
+    """Return the key that the operator has taken last."""
+    return _key_copy(lab).read_text()
+
+
+def _key_copy(lab: Lab) -> Path:
+    """The file is on a disk beside the appliances, so that a saved lab has it too."""
+    return anchor.disks(lab.state().anchor_pid) / "operator/upper/recovery.key"
 
 
 def invite(lab: Lab, name: Name) -> str:
@@ -128,7 +162,7 @@ def has_cluster(found: Status) -> bool:
     return found["etcd"]["phase"] == "voter" and bool(found["etcd"]["leader"])
 
 
-def join_all(lab: Lab, names: Sequence[Name], *, with_key: bool = False) -> None:
+def join_all(lab: Lab, names: Sequence[Name], *, with_key: bool = True) -> None:
     """Create a mesh on the first appliance, join the others, and wait until all are up.
 
     If the mesh qualifies for an etcd cluster, also wait until every member is a voter.

@@ -21,7 +21,7 @@ def create_mesh(lab: Lab, everyone: Sequence[Name]) -> None:
     for name in everyone:
         clock.older_keel(lab, name)
     clock.shift(lab, founder, MADE)
-    lab.exec(founder, clock.shifted(mesh.CREATE_WITHOUT_KEY, MADE), timeout=mesh.JOIN_SECONDS)
+    mesh.create_earlier(lab, founder, MADE)
     lab.exec(founder, clock.shifted(etcdcluster.TEND, MADE))
 
 

@@ -21,7 +21,7 @@ from netns.scenario import Failed, Report, ping
 from netns.steps import etcdcluster, mesh
 from netns.steps.writer import Writer
 
-KEY_FILE = "/root/recovery.key"
+KEY_FILE = mesh.KEY_FILE
 RECOVERY_FILES = "/var/lib/keel/mesh/recovery"
 CREDENTIALS = "/etc/keel/credentials"
 TRIED = "/root/tried.pem"
@@ -36,19 +36,15 @@ Certificates = Mapping[str, str]
 
 
 def create_key(lab: Lab, founder: Name, say: Say) -> str:
-    """Create the recovery key, and take it off the machine as the manual says. Returns the key."""
+    """Return the operator's recovery key. A mesh without a key gets one, as the manual says."""
+    if mesh.has_recovery_key(lab):
+        return mesh.recovery_key(lab)
     begun = time.monotonic()
     done = lab.exec(founder, ["keel", "mesh", "recovery-key", KEY_FILE, "--json"])
     if not_reached := json.loads(done.stdout)["not_reached"]:
         raise Failed(f"the recovery files have not reached {not_reached}")
     say(f"`keel mesh recovery-key` took {time.monotonic() - begun:.1f} s")
-    return take_key(lab, founder)
-
-
-def take_key(lab: Lab, founder: Name) -> str:
-    key = lab.exec(founder, ["cat", KEY_FILE]).stdout
-    lab.exec(founder, ["rm", KEY_FILE])
-    return key
+    return mesh.take_key(lab, founder)
 
 
 def bring_key(lab: Lab, name: Name, key: str) -> None:
