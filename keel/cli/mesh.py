@@ -235,10 +235,13 @@ def _discard_pending(host: Host, spec: Spec) -> Report:
 @changes(
     "keel mesh leave",
     flag("--yes", "do not ask for confirmation; some options need --confirm instead"),
+    flag("--copy", "this machine is a copy of a member: detach it, and keep the original"),
     *remove.CONSENTS,
     argument("--confirm", "NAME", "give this node's name to confirm, instead of being asked"),
 )
-def leave(host: Host, *, yes: bool, confirm: str | None, **consents: bool) -> Report:
+def leave(
+    host: Host, *, yes: bool, confirm: str | None, copy: bool = False, **consents: bool
+) -> Report:
     """Remove this node from the mesh and from etcd.
 
     The command shows its steps and what the mesh loses, and then asks you to type this node's name.
@@ -250,7 +253,12 @@ def leave(host: Host, *, yes: bool, confirm: str | None, **consents: bool) -> Re
     keel also refuses on the signer, the member that issues etcd's certificates. Move that role
     first with `keel mesh etcd signer move NAME`. And keel refuses on the only member that can relay
     between two members behind NAT.
+
+    On a copy of a member, such as a cloned VM, use --copy. The command then changes only this
+    machine, which can join as a new node afterwards. The original stays a member.
     """
+    if copy:
+        return _detach_copy(host, yes=yes, confirm=confirm)
     consent = quorum_policy.Override(**consents) if any(consents.values()) else None
     spec = spec_file.load(host)
     node = leave_flow.check_may_leave(host)
@@ -287,6 +295,28 @@ def leave(host: Host, *, yes: bool, confirm: str | None, **consents: bool) -> Re
     return report("keel.leave/1", text, **fields_of(left), notes=notes)
 
 
+def _detach_copy(host: Host, *, yes: bool, confirm: str | None) -> Report:
+    node = store.require(host)
+    name = node.name
+    if not leave_flow.is_known_copy(host, node):
+        host.console.say(
+            f"warning: this machine may be the original {name}. If no other machine runs as {name},"
+            " the mesh loses that member as if it had died"
+        )
+    typed = None
+    if not host.dry_run:
+        typed = prompt.ask_name(host.console, name, confirm, yes=yes, is_copy=True)
+    left = leave_flow.detach_copy(host, spec_file.load(host), typed=typed).value
+    places = ", ".join(map(str, (host.paths.left, *left.data)))
+    notes = (
+        f"the keys and the data of {name} stay on this disk, in {places}",
+        f"hint: if {host.paths.spec} has the name or the endpoints of {name}, change them. Then"
+        " run `keel mesh join` with a new invite",
+    )
+    text = f"Detached this machine from the mesh. {name} is still a member."
+    return report("keel.leave/1", text, **fields_of(left), notes=notes)
+
+
 def _announce_leave(
     host: Host, spec: Spec, consent: quorum_policy.Override | None, warn: leave_flow.Warn
 ) -> None:
@@ -306,12 +336,20 @@ def _announce_leave(
         warn(warning)
 
 
-@changes("keel mesh up")
-def up(host: Host) -> Report:
+@changes(
+    "keel mesh up",
+    flag("--moved", "confirm that this disk's previous machine is permanently off"),
+)
+def up(host: Host, *, moved: bool = False) -> Report:
     """Bring up the WireGuard interface, with its peers and firewall rules.
 
     keel-mesh.service runs this command at every boot, so you rarely need to run it.
+
+    On a new machine, a member's disk changes nothing in the mesh until the other members have shown
+    that the previous machine is off. If none of them can respond, use --moved.
     """
+    if moved:
+        network_change.accept_move(host)
     retry.run_with_repair(
         host, lambda: network_change.mesh_up(host, spec_file.read_or_recover(host))
     )

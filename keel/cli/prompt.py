@@ -158,16 +158,19 @@ def _show(text: str) -> None:
         sys.stderr.flush()
 
 
-def ask_name(console: Console, name: str, given: str | None, *, yes: bool) -> str | None:
+def ask_name(
+    console: Console, name: str, given: str | None, *, yes: bool, is_copy: bool = False
+) -> str | None:
     """Return this node's name as confirmed by --confirm or at a prompt, or None with only --yes."""
     if given is None and yes:
         return None
     if given is None and not sys.stdin.isatty():
+        effect = "detaches this machine" if is_copy else f"permanently removes {name}"
+        command = "keel mesh leave --copy" if is_copy else "keel mesh leave"
         raise Refused(
             "name-not-typed",
-            f"cannot ask for confirmation without a terminal. This command removes {name} from"
-            " the mesh permanently",
-            f"run `keel mesh leave --confirm {name}`, with the same other options",
+            f"cannot ask for confirmation without a terminal. This command {effect} from the mesh",
+            f"run `{command} --confirm {name}`, with the same other options",
         )
     if given is None:
         with console.asking():

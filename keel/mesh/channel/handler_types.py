@@ -28,3 +28,5 @@ class Handler(Struct, frozen=True):
     body: type
     handle: Callable[[Request], object]
     bound: Bound = QUICK
+    only_reads: bool = False
+    """The message is a question, like every `Ask`. Even a possible copy of a member answers it."""

@@ -163,8 +163,8 @@ def check_signer(
             "holder-tie",
             "the members disagree about which member is the signer: two nodes act as the signer."
             " The receiver accepts only the node that it knew first",
-            "one of the two nodes has a copy of the root's key. Run `keel mesh etcd status` on each"
-            " member to see which signer the member accepts, and shut down the copy",
+            "both nodes have the root's key. Run `keel mesh etcd status` on each member to see"
+            " which signer the member accepts, and shut down the node that should not sign",
         )
     return statement
 

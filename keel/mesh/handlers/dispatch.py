@@ -6,6 +6,7 @@ Invariants:
 * (D2) A node whose join is not confirmed may send only a hello, besides the join's own request.
 * A node that knows that it was removed serves no request about etcd. A node that is catching up
   serves only `reach`, `health` and `log-end` (keel.mesh.node.catch_up).
+* A machine that may be a copy serves only questions (keel.mesh.node.own_machine).
 * (D3) An inviter exchanges rosters before it answers a join. So an invite that a restore has
   reopened admits nobody while a member with the proof responds (keel.mesh.reconcile.received).
 """
@@ -19,13 +20,14 @@ from keel.mesh.channel import exchange, messages, refusals
 from keel.mesh.channel.exchange import Hello, HelloAnswer, RosterRequest
 from keel.mesh.channel.handler_types import Handler, Request
 from keel.mesh.channel.limits import JOINS, QUICK, ConcurrencyLimits
+from keel.mesh.etcdmsg import Ask
 from keel.mesh.invite.files import load_invites
 from keel.mesh.invite.invite_state import Claim, claimed_members
 from keel.mesh.invite.messages import EtcdPart
 from keel.mesh.lifecycle import invite_cancellation, inviter, join_confirmation
 from keel.mesh.membership import roster
 from keel.mesh.membership.records import HEALTH, LOG_END, REACH
-from keel.mesh.node import catch_up, last_pass, self_record, store, units
+from keel.mesh.node import catch_up, last_pass, own_machine, self_record, store, units
 from keel.mesh.node.store import Node
 from keel.mesh.reconcile import received
 from keel.mesh.wireguard.tunnel import merge_records
@@ -149,6 +151,8 @@ def _handle(
                 f"{node.name} was removed from the mesh",
                 f"run `keel mesh sync` on {member.display} to update its list of members",
             )
+        if not (isinstance(body, Ask) or handlers.etcd[kind].only_reads):
+            own_machine.refuse_request(host, node)
         request = Request(host=host, spec=spec, node=node, member=member, body=body)
         return handlers.etcd[kind].handle(request)
 

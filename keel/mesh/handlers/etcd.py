@@ -84,12 +84,12 @@ from keel.values.types import SigningKey
 
 def kinds() -> Mapping[str, Handler]:
     return {
-        etcdmsg.PROBE: Handler(etcdmsg.Probe, _probe),
+        etcdmsg.PROBE: Handler(etcdmsg.Probe, _probe, only_reads=True),
         bootstrap.CLUSTER: Handler(etcdmsg.TakeRecord, _store_record, STARTS_PASS),
         enrol.ENROLL: Handler(etcdmsg.Enroll, _enroll, STARTS_PASS),
         enrol.GRANT: Handler(etcdmsg.TakeGrant, _store_grant, STARTS_PASS),
         stale_signer.TELL: Handler(
-            etcdmsg.Tell, lambda req: signer_catch_up.own_evidence(req.host)
+            etcdmsg.Tell, lambda req: signer_catch_up.own_evidence(req.host), only_reads=True
         ),
         RESTART: Handler(Ask, restart.answer),
         signer_move.HAND_OVER: Handler(signer_move.HandOver, signer_move.handle_hand_over),
@@ -112,7 +112,7 @@ def kinds() -> Mapping[str, Handler]:
         member_place.PLACE: Handler(etcdmsg.AskPlace, _queue_position, STARTS_PASS),
         member_place.REPLACE: Handler(etcdmsg.AskReplace, _replace, SLOW),
         LOG: Handler(Ask, _log, SLOW),
-        LOG_END: Handler(AskLogEnd, log_end.answer),
+        LOG_END: Handler(AskLogEnd, log_end.answer, only_reads=True),
         TYPED: Handler(Ask, _typed),
         ALERT_LOG: Handler(Ask, _alert_log),
         HISTORY: Handler(Ask, history.answer),
@@ -123,11 +123,11 @@ def kinds() -> Mapping[str, Handler]:
         DATA_COPY: Handler(Ask, data_copy.answer),
         TERMS: Handler(Ask, divergence.answer_terms, SLOW),
         RESET: Handler(AskReset, _reset, SLOW),
-        RECOVERY_FILE: Handler(recovery_files.AskPiece, recovery_files.answer),
+        RECOVERY_FILE: Handler(recovery_files.AskPiece, recovery_files.answer, only_reads=True),
         RECOVERY_SEED: Handler(seed_offer.Offer, seed_offer.answer),
         REPLACEMENT: Handler(consent.AskReplacement, consent.answer, STARTS_PASS),
-        REACH: Handler(AskReach, reach_exchange.answer),
-        CALL_BACK: Handler(call_back.CallBack, call_back.answer),
+        REACH: Handler(AskReach, reach_exchange.answer, only_reads=True),
+        CALL_BACK: Handler(call_back.CallBack, call_back.answer, only_reads=True),
         SETTINGS: Handler(Ask, copy_settings.answer),
     }
 

@@ -4,7 +4,8 @@ Invariants:
 * A node is in at most one mesh. `create` on a member creates nothing, and it is refused while a
   join is unfinished.
 * The genesis is stored after the keys and the trust store. A node counts as a member only once it
-  has the genesis, so an interrupted `create` can be run again.
+  has the genesis, so an interrupted `create` can be run again. It keeps its keys only on the
+  machine that has made them.
 * (C1) The genesis is stored only after the interface has bound its port. So a port that is in use
   leaves no member behind, and the next `create` takes the port from the spec.
 * A new mesh gets no second member before its recovery key, even if `create` is interrupted.
@@ -14,7 +15,7 @@ from keel.mesh.etcd.local import series
 from keel.mesh.membership import dsse
 from keel.mesh.membership.records import GENESIS, Admission, Genesis
 from keel.mesh.membership.trust_store import TrustStore
-from keel.mesh.node import clock_check, last_pass, removed, self_record, store, units
+from keel.mesh.node import clock_check, last_pass, own_machine, removed, self_record, store, units
 from keel.mesh.node.store import Identity, Node
 from keel.mesh.wireguard import access_checks, tunnel
 from keel.ports import Host
@@ -113,6 +114,10 @@ def own_name(host: Host, spec: Spec) -> NodeName:
 
 
 def _found_mesh(host: Host, spec: Spec, *, is_key_due: bool) -> Node:
+    if own_machine.is_foreign(host):
+        host.files.remove(host.paths.signing_key)
+        host.files.remove(host.paths.wireguard_key)
+    own_machine.remember(host)
     identity = store.make_identity(host, host.paths.signing_key, host.paths.wireguard_key)
     _bind_port(host, spec, identity)
     genesis = Genesis(

@@ -28,7 +28,16 @@ from keel.mesh.invite.token import MAX_ENDPOINTS, EtcdHint, Token, encode_token
 from keel.mesh.lifecycle import create
 from keel.mesh.membership import members, roster
 from keel.mesh.membership.records import ADMISSION, Admission
-from keel.mesh.node import catch_up, clock_check, clone_watch, removed, self_record, store, units
+from keel.mesh.node import (
+    catch_up,
+    clock_check,
+    clone_watch,
+    own_machine,
+    removed,
+    self_record,
+    store,
+    units,
+)
 from keel.mesh.node.store import Node
 from keel.mesh.wireguard import commit_confirm, tunnel
 from keel.places.unit_names import PASSES_UNIT
@@ -99,9 +108,10 @@ def _refuse_cloned(host: Host, node: Node) -> None:
     if clone_watch.is_cloned(host, node):
         raise Refused(
             "invite-cloned",
-            "cannot invite: a second machine runs with this node's keys",
-            "run `keel mesh invite` on another member. Or shut down the copy, and wait five"
-            " minutes",
+            "cannot invite: a member has a later record of this node, so this machine was copied or"
+            " has returned to a snapshot",
+            "run `keel mesh invite` on another member. Or run this command again after five"
+            " minutes. If a copy of this machine is running, shut down the copy first",
         )
 
 
@@ -299,6 +309,7 @@ def _check_own_state(host: Host, node: Node, invite: InviteState) -> None:
             f"the inviter, {node.name}, was removed from the mesh and cannot add new nodes",
             checks.NEW_INVITE,
         )
+    own_machine.refuse_request(host, node)
     if invite.claim is not None:
         return
     if may_be_used(host, invite):

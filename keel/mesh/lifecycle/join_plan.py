@@ -9,10 +9,10 @@ from keel.formats import codec
 from keel.mesh.channel.messages import MAX_CLOCK_SKEW
 from keel.mesh.etcd.local import series
 from keel.mesh.invite.checks import AFTER_EXPIRY, SET_CLOCK
-from keel.mesh.invite.files import load_pending_join
+from keel.mesh.invite.files import load_invite, load_pending_join
 from keel.mesh.invite.invite_state import LIFE
 from keel.mesh.invite.token import EtcdHint, Token
-from keel.mesh.lifecycle import create, join_mode
+from keel.mesh.lifecycle import create, join_keys, join_mode
 from keel.mesh.membership.addressing import prefix_of
 from keel.mesh.node import removed, self_record
 from keel.mesh.node.store import Node
@@ -46,17 +46,26 @@ def check(host: Host, node: Node | None, token: Token, *, discard: bool) -> tupl
     if others and not discard:
         create.refuse_pending(host)
     if node is None:
-        return others
+        return (*others, token.mesh) if join_keys.are_foreign(host, token.mesh) else others
     if node.key in node.view.removed:
         text = "this node's key was removed from the mesh, and cannot be used to join again"
         raise Refused(rule_names.JOIN_KEY_REMOVED, text, removed.refusal(host).advice)
     commit_confirm.refuse_pending(host)
+    if token.inviter == node.key and load_invite(host, token.invite) is None:
+        raise Refused(
+            "join-on-copy",
+            f"this node has the keys of the inviter, {node.name}, but has no record of the invite",
+            f"if this machine is a copy of {node.name}, run `keel mesh leave --copy` here, then"
+            " join again with the same token. Otherwise run `keel mesh invite` here, and join with"
+            " that token on the new node",
+        )
     if token.inviter == node.key:
         raise Refused(
             "join-own-invite",
             "this node created the invite, and cannot join with it",
             "run `keel mesh join` on the new node. If you do not need the invite, run"
-            f" `keel mesh invite --cancel {token.invite}` on this node",
+            f" `keel mesh invite --cancel {token.invite}` on this node. If this machine is a copy"
+            " of the inviter, run `keel mesh leave --copy` here instead, then join again",
         )
     return others
 
@@ -73,7 +82,8 @@ def plan(
     """Return the remaining steps of the join. `node` is None unless this node is in the mesh."""
     inviter = node.view.by_key(token.inviter) if node else None
     whom = inviter.display if inviter else "the inviter"
-    pending = load_pending_join(host, token.mesh)
+    is_discarded = token.mesh in discarded
+    pending = None if is_discarded else load_pending_join(host, token.mesh)
     begun = pending is not None and pending.invite == token.invite
     answer = pending.admitted if pending and begun else None
     turn_off = join_mode.check(host, node, answer) if no_etcd else Plan()
@@ -90,7 +100,7 @@ def plan(
         _refuse_by_clock(token, host.clock.now())
         host.wireguard.show(spec.network.wireguard.interface)  # refuses a foreign interface
     directory = host.paths.pending_join(token.mesh)
-    keeps_keys = pending is None or pending.inviter == token.inviter
+    keeps_keys = not is_discarded and (pending is None or pending.inviter == token.inviter)
     has_keys = node is not None or (keeps_keys and host.files.exists(directory / "wireguard.key"))
     name = create.own_name(host, spec)
     capable = self_record.is_capable(host, spec)

@@ -10,6 +10,7 @@ After an interruption, the same command continues. The sync also repeats step 4.
 Invariants:
 * The keys are on disk before the first packet is sent, and every later attempt with the same
   inviter uses them again. So the inviter recognizes a retry, and the node keeps its address.
+* Only the machine that has made those keys uses them. A copy of that machine makes its own.
 * Even the first packet is inside WireGuard.
 * The node accepts only an answer that is signed by the inviter that the token names, has the
   genesis of the token's mesh, and makes this node a member.
@@ -41,7 +42,16 @@ from keel.mesh.membership import addressing, members, roster
 from keel.mesh.membership.members import Member
 from keel.mesh.membership.roster import Roster
 from keel.mesh.membership.trust_store import Origin, TrustRoot, TrustStore
-from keel.mesh.node import clock_check, hosts_file, last_pass, removed, self_record, store, units
+from keel.mesh.node import (
+    clock_check,
+    hosts_file,
+    last_pass,
+    own_machine,
+    removed,
+    self_record,
+    store,
+    units,
+)
 from keel.mesh.node.store import Identity, Node
 from keel.mesh.reach import host_names_lookup
 from keel.mesh.wireguard import access_checks, tunnel
@@ -335,6 +345,7 @@ def _save_membership(
                 "the inviter", "not-admitted", "the answer does not make this node a member"
             )
         if before is None:
+            own_machine.remember(host)
             store.save_key(host, host.paths.signing_key, identity.signing.seed)
             store.save_key(host, host.paths.wireguard_key, identity.wireguard.private)
         store.adopt_pending_etcd_files(host, token.mesh)

@@ -6,15 +6,19 @@ from keel.mesh.invite.files import load_invites
 from keel.mesh.lifecycle import remove
 from keel.mesh.node import (
     catch_up,
+    clone_watch,
     hosts_file,
     last_pass,
     net_settings,
+    own_machine,
     pending_change,
     self_record,
     store,
+    units,
 )
 from keel.mesh.wireguard import commit_confirm, tunnel
 from keel.ports import Host
+from keel.results.errors import Refused
 from keel.results.outcome import Done, Plan
 from keel.spec.model import Spec
 
@@ -48,13 +52,30 @@ def mesh_up(host: Host, spec: Spec) -> None:
     # cloud-init may have rewritten the file during the boot. The names come first, because a web
     # server that lacks one name serves none of its sites, and the interface may fail to come up.
     hosts_file.update(host, spec, store.require(host))
-    with store.locked(host):
+    with store.locked_node(host) as node:
         if host.wireguard.show(spec.network.wireguard.interface) is None:
             catch_up.mark_behind(host)
+        own_machine.remember_unless_in_doubt(host, node)
         commit_confirm.apply_state(host, spec)
         if last_pass.age(host, host.paths.tended) == math.inf:
             last_pass.note_tend(host)  # a container's monotonic clock does not start at zero
             last_pass.stamp(host, host.paths.booted)
+
+
+def accept_move(host: Host) -> None:
+    """End the check for a cloned machine, because the operator knows that the original is off."""
+    with store.locked_node(host) as node:
+        if not own_machine.is_foreign(host):
+            return
+        if clone_watch.is_cloned(host, node):
+            raise Refused(
+                "machine-copied",
+                "another machine has run with this node's keys in the last five minutes",
+                "shut down the other machine. This machine then takes over after five minutes",
+            )
+        host.begin((True, "accept-machine", "this node", f"accept this machine as {node.name}"))
+        own_machine.remember(host)
+    units.trigger_tend(host)
 
 
 def _plan_mesh_up(host: Host, spec: Spec) -> Plan:

@@ -48,8 +48,9 @@ class Obstacle(Struct, frozen=True):
 
 CLONED = Obstacle(
     "rekey-clone",
-    "two machines are running with this node's keys",
-    "run `keel mesh status`, and follow the hint of that warning",
+    "a member has a later record of this node, so this machine was copied or has returned to a"
+    " snapshot",
+    "wait five minutes. If a copy of this machine is running, shut down the copy first",
 )
 JOINING = Obstacle(
     "rekey-joining",

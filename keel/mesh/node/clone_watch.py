@@ -6,8 +6,11 @@ it has signed.
 Invariants:
 * (W1) A self record of this node is foreign if this boot did not sign it, its time is not before
   this boot's first record, and its counter is not below that of this boot's last record.
-* A machine answers a foreign record with two records that have the same counter. Every member that
-  has both shows the warning `clone` (keel.mesh.membership.members).
+* (W3) One foreign record proves no second machine: a machine that returns to a snapshot with memory
+  finds its own later record. So a machine answers the first foreign record with an ordinary record.
+* A second machine is proven if it answers in turn, or if its record has the word NEW_MACHINE. A
+  machine then signs two records that have the same counter. Every member that has both shows the
+  warning `clone` (keel.mesh.membership.members).
 * The other machine finds those two records foreign, and answers in the same way. After
   QUIET_SECONDS without such an answer, a single record clears the warning.
 * (W2) The note is written before its records. So after a crash, a record of this machine never
@@ -18,6 +21,7 @@ from collections.abc import Sequence
 from datetime import datetime
 
 from keel.mesh.membership import validation
+from keel.mesh.membership.members import words_of
 from keel.mesh.membership.records import SelfRecord
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
@@ -27,6 +31,8 @@ from keel.values.types import RecordHash, SigningKey
 
 QUIET_SECONDS = 300.0
 """Each machine syncs every minute, and reaches the members only about half of the time."""
+NEW_MACHINE = "new-machine.v1"
+"""A machine lists this in `versions` while it may be a copy (keel.mesh.node.own_machine)."""
 
 
 class Signed(StateRecord, frozen=True, kw_only=True):
@@ -41,6 +47,7 @@ class Signed(StateRecord, frozen=True, kw_only=True):
     first_time: datetime
     first_at: float
     foreign_at: float | None = None
+    twin_at: float | None = None
 
 
 def load(host: Host, node: Node) -> Signed | None:
@@ -59,13 +66,32 @@ def has_foreign_record(signed: Signed | None, node: Node) -> bool:
 
 
 def is_cloned(host: Host, node: Node) -> bool:
-    """Whether another machine has signed with this node's key within QUIET_SECONDS."""
+    """Whether this node has found a foreign record within QUIET_SECONDS. See also `has_twin`."""
     signed = load(host, node)
-    if has_foreign_record(signed, node):
-        return True
-    if signed is None or signed.foreign_at is None:
+    if signed is None:
         return False
-    return host.clock.monotonic() - signed.foreign_at < QUIET_SECONDS
+    return has_foreign_record(signed, node) or _is_recent(host, signed.foreign_at)
+
+
+def has_twin(host: Host, node: Node) -> bool:
+    """Whether a second machine has provably run with this node's key within QUIET_SECONDS (W3)."""
+    signed = load(host, node)
+    if signed is None:
+        return False
+    return _is_proof_of_twin(host, signed, node) or _is_recent(host, signed.twin_at)
+
+
+def _is_proof_of_twin(host: Host, signed: Signed | None, node: Node) -> bool:
+    """Whether the node's newest record cannot be from a later state of this machine (W3)."""
+    if signed is None or node.me is None or not has_foreign_record(signed, node):
+        return False
+    foreign = set(node.me.self_hashes) - set(signed.records)
+    is_new_machine = NEW_MACHINE in words_of(node.me)
+    return is_new_machine or len(foreign) > 1 or _is_recent(host, signed.foreign_at)
+
+
+def _is_recent(host: Host, time: float | None) -> bool:
+    return time is not None and host.clock.monotonic() - time < QUIET_SECONDS
 
 
 def needs_record(host: Host, node: Node, signed: Signed | None, last: SelfRecord) -> bool:
@@ -103,6 +129,7 @@ def note(host: Host, node: Node, body: SelfRecord, records: Sequence[bytes]) -> 
     before = load(host, node)
     now = host.clock.monotonic()
     foreign_at = before.foreign_at if before else None
+    twin_at = before.twin_at if before else None
     signed = Signed(
         key=node.key,
         counter=body.counter,
@@ -110,6 +137,7 @@ def note(host: Host, node: Node, body: SelfRecord, records: Sequence[bytes]) -> 
         first_time=min(before.first_time, body.time) if before else body.time,
         first_at=before.first_at if before else now,
         foreign_at=now if has_foreign_record(before, node) else foreign_at,
+        twin_at=now if _is_proof_of_twin(host, before, node) else twin_at,
     )
     store.save_optional(host, host.paths.self_signed, signed)
     if load(host, node) == before:  # /run is full. By the old note, the records would be foreign.

@@ -9,6 +9,8 @@ Invariants:
   counter may already be in use. It does sign after it has seen a clone's record, because the clone
   may be what keeps this node from catching up.
 * (R2) A node never publishes a WireGuard key that belongs to another member.
+* (R3) A machine that may be a copy only repeats the node's last record, with a word by which the
+  original recognizes a copy. The copy's endpoints, keys and settings reach no member.
 """
 
 from datetime import timedelta
@@ -19,6 +21,7 @@ from keel.mesh.membership.members import words_of
 from keel.mesh.membership.records import (
     KINDS,
     MAX_ENDPOINTS,
+    MAX_VERSIONS,
     SELF,
     VERSIONS,
     SelfRecord,
@@ -27,6 +30,7 @@ from keel.mesh.node import (
     catch_up,
     clone_watch,
     key_file,
+    own_machine,
     resolved_names,
     space_sample,
     store,
@@ -57,7 +61,7 @@ def own_endpoints(host: Host, spec: Spec) -> tuple[Endpoint, ...]:
 
 
 def due(host: Host, spec: Spec, node: Node, *, lived: int = 0) -> SelfRecord | None:
-    """Return the next self record, if one is needed and may be signed (R1, R2)."""
+    """Return the next self record, if one is needed and may be signed (R1, R2, R3)."""
     me = node.me
     signed = clone_watch.load(host, node)
     is_behind = catch_up.is_behind(host)
@@ -91,6 +95,9 @@ def due(host: Host, spec: Spec, node: Node, *, lived: int = 0) -> SelfRecord | N
         counter=max(last.counter if last else 0, signed.counter if signed else 0) + 1,
         time=now,
     )
+    if last is not None and own_machine.doubt(host, node):
+        words = tuple(dict.fromkeys((clone_watch.NEW_MACHINE, *last.versions)))[:MAX_VERSIONS]
+        body = replace(last, versions=words, counter=body.counter, time=now)
     if last is None or replace(body, counter=last.counter, time=last.time) != last:
         return body
     return body if clone_watch.needs_record(host, node, signed, last) else None
@@ -107,7 +114,7 @@ def refresh(host: Host, spec: Spec, node: Node, *, lived: int = 0) -> Node:
     if body is None:
         return node
     records = [node.seal(SELF, body)]
-    if clone_watch.is_cloned(host, node):
+    if clone_watch.has_twin(host, node):
         # Two records with the same counter make every member warn about the clone.
         records.append(node.seal(SELF, replace(body, time=body.time + timedelta(seconds=1))))
     clone_watch.note(host, node, body, records)

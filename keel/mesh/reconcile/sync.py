@@ -30,6 +30,7 @@ from keel.mesh.node import (
     key_file,
     last_pass,
     net_settings,
+    own_machine,
     removed,
     self_record,
     spec_file,
@@ -110,7 +111,7 @@ def _sync(
     unanswered = {member: at for member, at in manual.items() if member.display in errors}
     address_updates.insist_on_manual(host, interface, unanswered)
     is_alone = bool(errors) and not learned
-    if unanswered or (is_alone and (was_away or clone_watch.is_cloned(host, node))):
+    if unanswered or (is_alone and (was_away or _may_share_keys(host, node))):
         # A clone may hold this node's WireGuard sessions, and a moved member may have lost them.
         # WireGuard starts new sessions after 15 s without a reply, which is longer than one attempt
         # to connect. So try a second time.
@@ -144,6 +145,10 @@ def _sync(
     if synced.learned and _has_news(before, node):
         return Done(value=synced, changed=(describe_received(synced.learned),))
     return Done(value=synced)
+
+
+def _may_share_keys(host: Host, node: Node) -> bool:
+    return clone_watch.is_cloned(host, node) or own_machine.is_foreign(host)
 
 
 def _undo_abandoned_change(host: Host, spec: Spec) -> None:
@@ -259,6 +264,9 @@ def _reconcile_local(host: Host, spec: Spec) -> Node:
     with store.locked_node(host) as node:
         store.keep_copies(host)
         spec_file.update_cache(host)
+        if own_machine.remember_unless_in_doubt(host, node):
+            host.console.say("No other machine runs with this node's keys, so this node has moved.")
+            trigger_tend(host)
         invites = inviter.forget_ended(host, node)
         node = self_record.refresh(host, spec, node)
         device = tunnel.bring_up(host, spec, node, invites)

@@ -8,6 +8,7 @@ Invariants:
 * A step that fails does not stop the later steps, even if the cause is a bug.
 * (P1) A step's failure stays in failures.json until that step succeeds, or no longer runs.
 * A node that knows that it was removed runs no step except the cleanup and the alerts.
+* A machine that may be a copy runs no step except the alerts (keel.mesh.node.own_machine).
 * (P2) A step that has timed out on this machine is repeated within seconds, for FAST_RETRY_FOR.
   Otherwise one timeout on a slow machine would delay a change until the etcd timer's next run.
 * The steps share one wait for a dead member (keel.mesh.channel.silence). Only the alerts wait
@@ -46,7 +47,7 @@ from keel.mesh.etcd.signer import catch_up as signer_catch_up, record as signer_
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.monitoring.alerting import notify
-from keel.mesh.node import last_pass, self_record, store, tend_steps
+from keel.mesh.node import last_pass, own_machine, self_record, store, tend_steps
 from keel.mesh.node.removed import refusal
 from keel.mesh.node.store import Node
 from keel.mesh.node.tend_steps import RunBy, TendStep
@@ -178,6 +179,8 @@ def tend(host: Host, *, wait_seconds: float = 0.0) -> tuple[StepResult, ...]:
         if node.is_removed:
             current.keep_only_failures_of(tend_steps.AFTER_REMOVAL)
             results = tuple(map(current.run, tend_steps.AFTER_REMOVAL))
+        elif wait := own_machine.doubt(host, node):
+            results = (replace(waits(wait), name="machine"), current.run(tend_steps.ALERTS))
         elif not self_record.is_capable(host, current.state.spec):
             results = (CANNOT_RUN_ETCD, *_run_all(current, _steps_without_etcd(host)))
         else:
@@ -328,9 +331,7 @@ def _is_open(host: Host, node: Node) -> bool:
 
 ACTIONS: dict[TendStep, Callable[[Pass], StepResult]] = {
     tend_steps.SIGNER: lambda current: signer_record.check(current.state),
-    tend_steps.SIGNER_CATCH_UP: lambda current: signer_catch_up.catch_up(
-        current.state, unless_copy=True
-    ),
+    tend_steps.SIGNER_CATCH_UP: lambda current: signer_catch_up.catch_up(current.state),
     tend_steps.CREDENTIALS: lambda current: enrol.get_certificate(current.state),
     tend_steps.CLAIMS: lambda current: revocation.revoke_unconfirmed(current.state),
     tend_steps.RENEWAL: lambda current: renew.renew(current.state),

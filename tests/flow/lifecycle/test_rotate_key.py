@@ -516,6 +516,7 @@ def test_the_old_key_stays_if_a_clone_answers_with_a_newer_record(pair):
     pair.sync("a")
     assert key_of(pair, "a") == old
     assert reaches(pair, "a", "b")
+    tunnel.merge_records(pair.host("a"), pair.spec("a"), (says(pair, "a"),))
     assert "clone" in codes(pair, "a")
 
 

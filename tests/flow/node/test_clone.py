@@ -1,73 +1,30 @@
-"""A copy of a member's disk boots while the original is running.
-
-WireGuard gives the tunnel to the machine that made the last handshake, so the two take turns.
-"""
-
-import shutil
-from ipaddress import IPv4Address
+"""A copy of a member's disk boots while the original is running."""
 
 import pytest
 
 from tests.fakes.etcd import UNIT
 from tests.flow.arranged import given
 from tests.flow.commands import document
-from tests.flow.etcd.cluster.member_replacement_kit import recover, refused, whole_again
+from tests.flow.etcd.cluster.member_replacement_kit import recover, whole_again
 from tests.flow.growing import FOUNDERS, three_voters
 from tests.flow.held import codes, warned
+from tests.flow.node.clone_kit import (
+    ELSEWHERE,
+    boot_copy,
+    give_tunnel,
+    plug_card,
+    reboot,
+    take_turns,
+)
 
 pytestmark = pytest.mark.lives
 world = given(three_voters)
-ELSEWHERE = IPv4Address("198.51.100.7")
-
-
-def copy_disk(world, name):
-    """Copy the node's disk to the machine x, which stays switched off."""
-    original, copy = world.net.nodes[name], world.node("x")
-    copy.power_off()
-    ignored = shutil.ignore_patterns("run", "sys")
-    shutil.copytree(original.root, copy.root, dirs_exist_ok=True, ignore=ignored)
-    copy.disk.owners.update(original.disk.owners)
-    copy.units.enable(*original.units.enabled())
-    copy.units.reload_configuration()
-    return copy
-
-
-def give_tunnel(world, holder, other):
-    world.net.heal()
-    world.net.partition([other], [name for name in world.net.nodes if name != other])
-    return holder
-
-
-def boot_copy(world, name):
-    copy_disk(world, name)
-    give_tunnel(world, "x", name)
-    world.boot("x")
-    world.settle()
-
-
-def take_turns(world, name, rounds):
-    others = [one for one in FOUNDERS if one != name]
-    for _ in range(rounds):
-        for holder, other in ((name, "x"), ("x", name)):
-            world.timers(give_tunnel(world, holder, other), *others, seconds=30.0)
-
-
-def plug_card(node, mac):
-    card = node.paths.network_devices / "eth0"
-    (card / "device").mkdir(parents=True, exist_ok=True)
-    (card / "address").write_text(f"{mac}\n")
-
-
-def reboot(world, name):
-    world.off(name, seconds=10.0)
-    world.boot(name)
-    world.settle()
 
 
 def test_a_copied_member_creates_no_invite_because_its_copy_would_cancel_that(world):
     boot_copy(world, "b")
     take_turns(world, "b", 1)
-    assert document(world, "b", "mesh invite")[1]["rule"] == "invite-cloned"
+    assert document(world, "b", "mesh invite")[1]["rule"] == "machine-copied"
     assert document(world, "a", "mesh invite")[0] == 0
 
 
@@ -104,7 +61,7 @@ def test_the_original_warns_as_soon_as_a_ping_brings_one_record_of_the_copy(worl
 def test_a_copy_that_is_kept_instead_of_the_original_gets_new_data(world):
     boot_copy(world, "b")
     take_turns(world, "b", 2)
-    assert refused(lambda: recover(world, "x")) == "replace-on-copy"
+    assert document(world, "x", "mesh etcd recover")[1]["rule"] == "machine-copied"
     world.off("b", seconds=0.0)
     world.net.heal()
     world.timers(*"axc", rounds=8)

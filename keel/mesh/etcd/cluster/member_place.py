@@ -9,8 +9,6 @@ Invariants:
 * The request is saved only after the signer has accepted a dry run, so a refusal of the command
   leaves no request behind.
 * The tend repeats the request until the signer's record is stored, or etcd is serving again.
-* A machine that is known to be a copy cannot request a replacement, which would remove the original
-  from etcd.
 * (M1) A replacement always ends in the signer's cluster. A member may be in another cluster if the
   members that a reset declared dead have gone on without learning of that reset.
 """
@@ -22,7 +20,7 @@ from keel.mesh.channel import broadcast, rpc
 from keel.mesh.etcd.backup import daily
 from keel.mesh.etcd.ca import enrol
 from keel.mesh.etcd.cluster import add_learners, non_member, replacement_checks
-from keel.mesh.etcd.local import disk_age, machine_check, status as local_status
+from keel.mesh.etcd.local import disk_age, status as local_status
 from keel.mesh.etcdmsg import AskPlace, AskReplace, PlaceAnswer, ReplaceAnswer, savereceived
 from keel.mesh.etcdstate import Queued, Stage, Wanted, files
 from keel.mesh.etcdstate.signer import lost_refusal, revive_or_replace, signer_member
@@ -109,9 +107,6 @@ def recover(host: Host, spec: Spec, node: Node) -> Done[str] | Waiting:
         data_disk.require_usable(host)
         if not self_record.is_capable(host, spec) and (unable := non_member.why_unable(host)):
             raise Refused("replace-not-capable", *unable)
-        if (wait := machine_check.wait_before_start(host, node)) is machine_check.IS_COPY:
-            later = "if the other machine is off by now, run this command again after five minutes"
-            raise Refused("replace-on-copy", wait.why, Remedy.of(wait.remedy, later))
         replacement_checks.refuse_replacing(host, serves=local_status.serves(host, patiently=True))
         clock_check.refuse_wrong_clock(host)
         if host.dry_run or not savereceived.wants_replacement(host, node.key):

@@ -26,10 +26,10 @@ Invariants:
 
 from __future__ import annotations
 
-from keel.mesh.etcd.local import in_use, machine_check, status as local_status, work
+from keel.mesh.etcd.local import in_use, status as local_status, work
 from keel.mesh.etcdstate import Stage, files, lost_records, matches
 from keel.mesh.etcdstate.state import State
-from keel.mesh.node import catch_up, clone_watch, self_record, store
+from keel.mesh.node import catch_up, clone_watch, own_machine, self_record, store
 from keel.mesh.node.store import Node
 from keel.ports import Host
 from keel.ports.etcd import EtcdStatus
@@ -91,7 +91,7 @@ def count_disk_age(state: State) -> StepResult:
         _note_member_id(host, status)
         age = files.load_disk_age(host)
         if not counted:
-            age = replace(age, counter=age.counter + 1, machine=machine_check.identify(host))
+            age = replace(age, counter=age.counter + 1, machine=own_machine.identify(host))
             files.save_disk_age(host, age)
             # `start` was read above, so a start of etcd since then is counted by the next pass.
             stamp = f"{host.clock.monotonic():.0f} {start}".encode()

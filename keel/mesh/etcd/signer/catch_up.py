@@ -8,9 +8,8 @@ Invariants:
   signer counts as if it had answered. Before a reset of etcd, the members that are offline are not
   awaited (`before_reset`). A member has answered only if it has also reported the certificates of
   its programs and of its client port.
-* No pass resumes signing on a machine that may be a copy. The copy would skip past the original's
-  epochs, and a later reset on the original would not replace the copy's records. A reset that the
-  operator requests does resume signing there, because the original may be dead.
+* A machine that may be a copy does not get here (keel.mesh.node.own_machine). The copy would skip
+  past the original's epochs, and a later reset on the original would not replace its records.
 * From another member, only what a trusted root signed is accepted as evidence.
 * (U1) Signing resumes only when every etcd that responds or serves has loaded the signing root. The
   exceptions are a root that replaces the others at once, and an etcd that has loaded only roots
@@ -31,7 +30,6 @@ from keel.mesh.etcd.credentials import (
     signing as credential_signing,
 )
 from keel.mesh.etcd.errors import GrpcCode
-from keel.mesh.etcd.local import machine_check
 from keel.mesh.etcdmsg import ClusterRecord, Tell, TellAnswer, savereceived, verifygrants
 from keel.mesh.etcdpki import certs, chain, crls
 from keel.mesh.etcdpki.ledger import Event, line_of
@@ -72,18 +70,15 @@ def own_evidence(host: Host) -> TellAnswer:
     )
 
 
-def catch_up(state: State, *, unless_copy: bool = False) -> StepResult:
+def catch_up(state: State) -> StepResult:
     """Catch up if the signer is behind.
 
-    The signer compares itself with the members after each boot. With `unless_copy`, a machine that
-    may be a copy of a running signer waits instead.
+    The signer compares itself with the members after each boot.
     """
     host, node = state.host, state.node
     if not _is_behind(state):
         _report_unproven(host, node)
         return nothing("the signer's records are up to date")
-    if unless_copy and (wait := machine_check.wait_before_start(host, node)):
-        return waits(replace(wait, what=WHAT), is_open=True)
     others = capable_others(node)
     # A member without etcd is not awaited, but may have certificates that must stay revocable.
     evidence = rpc.poll(host, node, store.others(node), Tell(), stale_signer.TELL, TellAnswer)

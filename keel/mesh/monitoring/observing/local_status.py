@@ -103,7 +103,7 @@ def _has_unproven_clone(host: Host, node: Node) -> bool:
     """A ping carries only one of a clone's two records. That record displaces the proof in the
     roster, so the roster alone may not show the clone."""
     me = node.me
-    return me is not None and len(me.self_hashes) < 2 and clone_watch.is_cloned(host, node)
+    return me is not None and len(me.self_hashes) < 2 and clone_watch.has_twin(host, node)
 
 
 def _unfinished_restore(host: Host, node: Node) -> UnfinishedRestore | None:

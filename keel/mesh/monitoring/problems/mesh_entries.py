@@ -86,8 +86,8 @@ ENTRIES: Mapping[Code, Entry] = {
     ),
     Code.CLONE: critical(
         "two machines are running with the keys of {subject}",
-        "do not run `keel mesh leave`: it would remove both machines. Shut down the copy. This"
-        " warning clears five minutes later. If etcd on {subject} is not serving by then, run"
+        "if a copy is still running, shut down the copy, or run `keel mesh leave --copy` there."
+        " This warning clears five minutes later. If etcd on {subject} is not serving by then, run"
         " `keel mesh etcd recover` on the original. See `clone` in docs/trouble.md",
         topic=Topic.SETUP,
         delay=AT_ONCE,
