@@ -337,6 +337,8 @@ def _ask_about_cluster(host: Host, view: StartView, peers: PeerChecks) -> StartV
     record = view.record
     if record is None or view.cluster.stage is not Stage.STARTING:
         return view
+    if wait := machine_check.wait_before_start(host, store.require(host)):
+        return replace(view, clone_check=wait)
     leaders = peers.leaders(_other_members(view))
     if record.state is RecordState.NEW:
         awaited = is_awaited(host.etcd_at, leaders, record, view.address)
