@@ -1,9 +1,11 @@
 """A copy of a voter's disk boots beside the original.
 
-Every member warns, and the copy's etcd never starts. The scenario follows the hint. The cluster is
-then healthy again, and the copy joins as a new member.
+Every member warns, the copy's etcd never starts, and the copy refuses to leave the mesh in the
+original's name. The scenario follows the hint, and detaches the running copy. The cluster is then
+healthy again, and the copy joins as a new member.
 """
 
+import json
 from functools import partial
 
 from netns.machines.lab import Lab
@@ -21,7 +23,6 @@ WARNS_SECONDS = 600.0
 BESIDE_SECONDS = 420.0
 """How long both machines run: longer than the five minutes for which a moved disk waits."""
 CLEAR_SECONDS = 900.0
-ERASE = "rm -r /var/lib/keel/* /var/lib/keel-etcd/*"
 
 
 def run(lab: Lab, report: Report) -> None:
@@ -31,6 +32,7 @@ def run(lab: Lab, report: Report) -> None:
     lab.clone(B, COPY)
     lab.start(COPY)
     warnings_appear(lab, report)
+    copy_changes_nothing(lab, report)
     hint_is_followed(lab, report)
     copy_joins(lab, report)
 
@@ -60,9 +62,17 @@ def warnings_appear(lab: Lab, report: Report) -> None:
     report.expect("panic" not in lab.journal(B, "-u", "etcd"), "b's etcd did not panic")
 
 
+def copy_changes_nothing(lab: Lab, report: Report) -> None:
+    for name, words in ((COPY, ["leave", "--yes"]), (COPY, ["invite"]), (B, ["leave", "--yes"])):
+        done = lab.exec(name, ["keel", "mesh", *words, "--json"], check=False)
+        rule = json.loads(done.stdout).get("rule")
+        report.expect(rule == "machine-copied", f"{name} refuses `{words[0]}` with {rule}")
+
+
 def hint_is_followed(lab: Lab, report: Report) -> None:
     report.note(f"the hint: {hints(lab, A)['clone']}")
-    lab.exec(COPY, ["systemctl", "poweroff"], check=False)
+    done = lab.exec(COPY, ["keel", "mesh", "leave", "--copy", "--yes"])
+    report.note(f"{done.stdout}{done.stderr}".strip())
     etcdcluster.wait_for_voters(lab, VOTERS)
     etcdcluster.expect_one_cluster(lab, report, VOTERS, "after")
     report.expect(etcdcluster.get(lab, B, "beside-0") == "kept", "the original has caught up")
@@ -75,12 +85,7 @@ def hint_is_followed(lab: Lab, report: Report) -> None:
 
 
 def copy_joins(lab: Lab, report: Report) -> None:
-    lab.cut(COPY)
-    lab.start(COPY)
-    lab.exec(COPY, ["sh", "-c", ERASE])
     lab.put(COPY, "/etc/keel/spec.yaml", spec(node(COPY), Mode.CLOUD_ADVANCED))
-    lab.reboot(COPY)
-    lab.heal(COPY)
     mesh.join(lab, COPY, mesh.invite(lab, A))
     etcdcluster.wait_for_voters(lab, EVERYONE)
     etcdcluster.expect_one_cluster(lab, report, EVERYONE, "four")
