@@ -121,6 +121,8 @@ def check_idle(site):
     before = _activity(site)
     site.wait(60)
     for machine in site.in_mesh():
+        if site.nodes[machine].fence is not None:
+            raise Fault("a fence has stayed", machine)
         if site.nodes[machine].units.unit(FAST_TIMER).active:
             steps = [f"{step.name}: {step.text}" for step in site.world.tend(machine) if step.open]
             raise Fault("an idle mesh runs its fast timer", f"{machine}: {steps}")
