@@ -165,11 +165,15 @@ def ask_name(
     if given is None and yes:
         return None
     if given is None and not sys.stdin.isatty():
-        effect = "detaches this machine" if is_copy else f"permanently removes {name}"
+        effect = (
+            "detaches this machine from the mesh"
+            if is_copy
+            else f"removes {name} from the mesh permanently"
+        )
         command = "keel mesh leave --copy" if is_copy else "keel mesh leave"
         raise Refused(
             "name-not-typed",
-            f"cannot ask for confirmation without a terminal. This command {effect} from the mesh",
+            f"cannot ask for confirmation without a terminal. This command {effect}",
             f"run `{command} --confirm {name}`, with the same other options",
         )
     if given is None:

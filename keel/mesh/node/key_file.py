@@ -4,7 +4,7 @@ Only the node that has made the key looks for the file. A key on any other membe
 other members learn of the file from a word in this node's self record.
 
 Invariants:
-* (F1) The file counts as gone only after a look has shown that. A look that fails changes nothing.
+* The file counts as gone only after a look has shown that. A look that fails changes nothing.
 * Once the file is gone, this node no longer looks for it. A key that the operator brings back for a
   command is a copy, and an idle sync starts no program.
 * The private key stays outside the sandbox of keel's units, which hides /root. A transient unit
@@ -86,6 +86,6 @@ def _is_gone(host: Host, file: Path, key: RecoveryKey) -> bool:
     )
     try:
         return host.proc.run(argv, timeout_seconds=LOOK_SECONDS).stdout.strip() == b"0"
-    except KeelError as error:  # (F1)
+    except KeelError as error:
         host.console.say(f"Could not look for {file}: {error.summary()}")
         return False

@@ -337,7 +337,7 @@ def _ask_about_cluster(host: Host, view: StartView, peers: PeerChecks) -> StartV
     record = view.record
     if record is None or view.cluster.stage is not Stage.STARTING:
         return view
-    if wait := machine_check.wait_before_start(host, store.require(host)):
+    if (node := store.load(host)) and (wait := machine_check.wait_before_start(host, node)):
         return replace(view, clone_check=wait)
     leaders = peers.leaders(_other_members(view))
     if record.state is RecordState.NEW:
