@@ -104,7 +104,7 @@ class FakeNode:
         self.proc.answers[age.LOOK] = age.look
         self.proc.answers["age",] = age.age
         self.proc.answers["age-keygen",] = partial(age.keygen, self.random)
-        self.proc.answers["nft", "-f"] = self._load_rules
+        self.proc.answers["nft",] = self._load_rules
         self.fence: frozenset[IPv6Address] | None = None
         """The only addresses with which etcd's peer port exchanges packets, if it is limited."""
         self.overlay = NodeOverlay(self)

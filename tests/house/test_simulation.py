@@ -36,7 +36,8 @@ def test_every_command_that_changes_something_is_drawn_or_has_a_reason():
 def test_only_the_simulation_s_own_process_gets_the_caches():
     importing = re.compile(r"^(from|import) tests\.simulation\b.*\bspeed\b", re.MULTILINE)
     users = [path for path in TESTS.rglob("*.py") if importing.search(path.read_text())]
-    assert sorted(users) == [TESTS / "compatibility/recorder.py", TESTS / "simulation/__main__.py"]
+    programs = ("compatibility/recorder.py", "simulation/__main__.py", "simulation/mechanisms.py")
+    assert sorted(users) == [TESTS / name for name in programs]
 
 
 @pytest.mark.parametrize(

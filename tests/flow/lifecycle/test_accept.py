@@ -27,6 +27,7 @@ from tests.flow.lifecycle.accept_kit import (
     join_line,
 )
 from tests.raises import raises
+from tests.simulation.clones import plug_card
 
 world = given(founder_behind_nat)
 
@@ -151,6 +152,7 @@ def test_the_inviter_still_connects_after_its_reboot(world):
 def test_accept_reaches_a_node_that_has_claimed_the_invite_and_then_moved(world):
     start_accept(world, accept_line(world))
     b = world.net.nodes["b"]
+    plug_card(b, "52:54:00:00:00:0b")  # Without a card, another address means another machine.
     b.effects.crash_on = lambda effect: effect.startswith("enable ")
     assert b.dies(lambda: world.join("b", world.tokens["b"]))
     b.move(IPv4Address("203.0.113.77"))

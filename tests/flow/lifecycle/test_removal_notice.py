@@ -134,7 +134,9 @@ def test_the_key_is_named_before_a_block_is_offered(world):
 def test_a_member_that_lacks_the_record_of_the_recovery_key_gets_it_with_its_removal(fresh):
     fresh.mesh("abcd", mode="cloud", has_key=False)
     fresh.net.partition("abc", "d")
-    run(fresh, "a", f"mesh recovery-key {key(fresh)}")
+    made = fresh.host("a").paths.first_recovery_key
+    run(fresh, "a", f"mesh recovery-key {made}")
+    made.rename(key(fresh))
     fresh.kicks.clear()
     fresh.net.heal()
     assert fresh.loaded("d").view.recovery_key is None

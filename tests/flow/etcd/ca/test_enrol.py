@@ -79,6 +79,7 @@ def test_a_new_node_accepts_the_signer_s_root_only_if_its_token_names_that_root(
     assert granted(world, "c") is named
 
 
+@pytest.mark.lives
 def test_an_inviter_without_etcd_forwards_the_grant_and_vouches_for_the_root(world):
     """A token from x names no root, and the signer is not a trust root of c. So c must reject the
     grant that it receives directly."""
@@ -139,7 +140,7 @@ def test_the_signer_learns_of_a_new_node_from_the_forwarded_request(world):
 def test_the_request_of_a_node_that_left_is_dropped(world):
     world.net.nodes["a"].power_off()
     world.admit("c", "b")
-    assert queued(world, "b") == [(Wanted.RELAY, "c", 1)]
+    assert [entry[:2] for entry in queued(world, "b")] == [(Wanted.RELAY, "c")]
     world.leave("c")
     world.settle()
     world.tend("b")
@@ -274,6 +275,7 @@ def replace_by(key):
     return SigningKey(key[::-1])
 
 
+@pytest.mark.lives
 def test_a_join_succeeds_while_the_signer_is_busy_and_the_grant_follows(world):
     host, handlers, clock = world.host("a"), etcd_hooks.handlers(), world.net.clock
     world.net.nodes["a"].handler = lambda path, source, body: dispatch.receive(

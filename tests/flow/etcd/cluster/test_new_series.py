@@ -70,6 +70,7 @@ def test_form_is_refused(world):
     assert not world.etcd.processes
 
 
+@pytest.mark.lives
 def test_a_member_that_got_the_series_after_its_join_waits_with_a_hint(world):
     world.mesh("ab", spare="c")
     world.net.nodes["b"].machine.etcd = NEWER

@@ -253,6 +253,7 @@ def test_the_snapshot_of_a_learner_has_no_key_count(world):
 
 
 @pytest.mark.parametrize(("lacks", "rule"), [(0, None), (1, "reset-not-newest")])
+@pytest.mark.lives
 def test_a_learners_last_write_counts_although_its_log_does_not_commit_it(world, lacks, rule):
     world.etcd.catch_up_seconds = 1e9
     world.join("d", world.invite("a"))

@@ -48,6 +48,7 @@ def test_a_signer_that_was_killed_during_a_join_continues_the_same_attempt(world
     assert files.load_cluster(world.host("c")).formation == formation.formation
 
 
+@pytest.mark.lives
 def test_a_token_announces_what_the_join_means_for_etcd(fresh):
     """Only the signer's token announces a bootstrap, and only if one other member is ready."""
     for name in "abcd":
@@ -72,6 +73,7 @@ def test_a_token_announces_what_the_join_means_for_etcd(fresh):
     assert fresh.invite("a").etcd is EtcdHint.RUNNING
 
 
+@pytest.mark.lives
 def test_the_members_with_the_earliest_certificates_bootstrap_the_cluster(world):
     """b was offline when c joined, so no cluster started. Both are online when d joins."""
     world.net.nodes["b"].alive = False

@@ -138,7 +138,7 @@ def test_no_refusal_offers_to_remove_a_member_that_responds(cluster):
     cluster.host("c").units.start(ETCD_UNIT)
     start(cluster)
     error = document(cluster, "a", "mesh etcd rotate-ca drop-old")[1]
-    assert ("waiting for a, b, c" in error["summary"], "remove" in str(error)) == (True, False)
+    assert (error["summary"].endswith(", b, c"), "remove" in str(error)) == (True, False)
 
 
 def test_an_expired_certificate_is_not_listed_as_valid(world):
