@@ -41,7 +41,7 @@ SINGLE = re.compile(rf" *(?:keel: )?(?:\w+: |- )?(?:{UNQUOTED}|(?:`[^`\n]+`|\S)+
 CODE = ("keel mesh etcd env", "keel spec show")
 """These commands print code, which is never wrapped."""
 
-KEY = "recovery.key"
+KEY = "../a-recovery.key"
 ARGUMENTS = {
     "keel mesh create": ("--recovery-key new.key",),
     "keel mesh invite": ("", "--list"),
@@ -49,7 +49,7 @@ ARGUMENTS = {
     "keel mesh leave": ("", "--one-voter"),
     "keel mesh remove": ("c", f"c --stolen --key {KEY} --confirm c"),
     "keel mesh replace": (f"c --key {KEY}", f"c --key {KEY} --yes"),
-    "keel mesh recovery-key": (KEY,),
+    "keel mesh recovery-key": ("recovery.key",),
     "keel mesh status": ("", "--long", "--color always"),
     "keel mesh checks": ("",),
     "keel mesh page": ("--port 0x",),  # With a valid port, the command runs until Ctrl-C.
@@ -208,7 +208,7 @@ def relay_dead_and_impatient(scratch):
 
 @pytest.mark.lives
 def test_the_steps_and_the_token_of_a_waiting_replacement_fit(tmp_path):
-    line = f"keel mesh replace a --key ../a/{KEY} --yes"
+    line = f"keel mesh replace a --key {KEY} --yes"
     show = in_scene(tmp_path, relay_dead_and_impatient, "b", line)
     assert_fits(show)
     assert re.search(r"(?m)^a: keel1\.\S+$", show(80)[1])

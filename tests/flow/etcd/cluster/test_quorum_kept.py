@@ -61,7 +61,8 @@ def test_following_the_hint_of_a_refused_removal_keeps_the_whole_cluster(two_off
         assert status == 3
         assert "start the voters that `keel mesh status` shows as down" in err[-1]
         for advised in COMMAND.findall(err[-1]):
-            assert typed(two_off, "a", advised)[0] == 0
+            if "--key FILE" not in advised:  # That command is only for members that are lost.
+                assert typed(two_off, "a", advised)[0] == 0
     assert disk(two_off.net.nodes["a"]) == before
     on_again(two_off, *"cd")
     assert voters(two_off) == "abcd"

@@ -67,7 +67,7 @@ def installed(world, at, name="patroni"):
 def commands(world, at):
     """The --run commands that were run on this member."""
     calls = world.net.nodes[at].proc.calls
-    return [one.argv[-1] for one in calls if one.argv[0] == "systemd-run"]
+    return [one.argv[-1] for one in calls if one.argv[:2] == ("systemd-run", "--no-block")]
 
 
 def export(world, directory, name="laptop"):

@@ -7,6 +7,7 @@ from keel.mesh.etcd.rotation import member, signer
 from keel.mesh.etcd.rotation.phases import Action, RotationPhase
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
+from keel.mesh.recovery import signer_copy
 from keel.mesh.membership.records import Direction
 from keel.results.errors import Refused
 from tests.flow.arranged import given
@@ -33,6 +34,7 @@ def ready(world):
             world.tend(name)
             world.kicks.clear()  # a member that is done would start a pass on the signer
         member.follow(State(world.host("a"), world.loaded("a")))
+        signer_copy.maintain(State(world.host("a")))  # The new root signs only once it is copied.
     raise AssertionError("the members did not follow")
 
 
