@@ -28,10 +28,7 @@ KEYS = {f"kept/{number}": "acknowledged" for number in range(15)}
 def run(lab: Lab, report: Report) -> None:
     snapshot = f"{lab.instance}-older"
     etcdcluster.wait_for_voters(lab, EVERYONE)
-    lost = "systemctl stop etcd.service; rm -r /var/lib/keel-etcd/data/member"
-    lab.exec(B, etcdcluster.without_passes("sh", "-euc", lost))
-    lab.exec(B, ["keel", "mesh", "etcd", "recover"], timeout=PATIENCE_SECONDS)
-    etcdcluster.wait_for_voters(lab, EVERYONE)
+    etcdcluster.rejoin_as_learner(lab, B)
     try:
         follower_goes_back(lab, report, snapshot)
         most_go_back(lab, report, snapshot)
