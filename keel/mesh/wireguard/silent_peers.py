@@ -8,8 +8,8 @@ connections at once.
 Invariants:
 * Only new connections to a member's peer port are refused.
 * Any packet from a silent member ends the refusal. So a member that runs is still compared.
-* Of two members that start together, only the one with the lower address refuses, and only until
-  its etcd answers the other one. So the other one still makes the comparison.
+* Of two members that start together, only the one with the lower address refuses. The other one
+  still makes the comparison, and its connections carry Raft's messages in both directions.
 * The kernel ends each refusal by a timeout, even if keel is killed.
 """
 
@@ -31,13 +31,12 @@ table ip6 keel {{
     type ipv6_addr; flags dynamic, timeout; timeout {seconds}s; {silent}
   }}
   set starting {{
-    type ipv6_addr; flags dynamic, timeout; timeout {seconds}s; {starting}
+    type ipv6_addr; flags timeout; timeout {seconds}s; {starting}
   }}
   chain outgoing {{
     type filter hook output priority filter - 5; policy accept;
     ip6 daddr @silent tcp dport {port} tcp flags == syn reject with tcp reset
     ip6 daddr @starting tcp dport {port} tcp flags == syn reject with tcp reset
-    ip6 daddr @starting tcp sport {port} tcp flags & psh == psh delete @starting {{ ip6 daddr }}
   }}
   chain incoming {{
     type filter hook input priority filter - 5; policy accept;
