@@ -7,8 +7,8 @@ from keel.mesh.etcd.rotation import member, signer
 from keel.mesh.etcd.rotation.phases import Action, RotationPhase
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
-from keel.mesh.recovery import signer_copy
 from keel.mesh.membership.records import Direction
+from keel.mesh.recovery import signer_copy
 from keel.results.errors import Refused
 from tests.flow.arranged import given
 from tests.flow.etcd.rotation.rotation_kit import drop_old, roll_back, start, until
