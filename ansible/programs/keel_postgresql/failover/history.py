@@ -68,7 +68,8 @@ class Standby:
 def read_standby(host: Host) -> Standby | None:
     """Return None if this host's server is a primary, or has no time to show. Raises SqlError."""
     quiet = sql.options(["log_min_messages=panic"])  # IS_OFF would be logged at every pass.
-    with host.connect(host=str(host.layout.sockets), options=quiet, **KEYWORDS) as session:
+    sockets = str(host.layout.sockets)
+    with host.connect(seconds=20, host=sockets, options=quiet, **KEYWORDS) as session:
         try:
             rows = session.query(LAST_COMMIT)
         except SqlError as error:
