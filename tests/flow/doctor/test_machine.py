@@ -7,6 +7,7 @@ import pytest
 
 from keel.places.unit_names import ETCD_UNIT, SYNC_TIMER
 from keel.ports import Completed
+from keel.results.errors import Refused
 from tests.flow.arranged import given
 from tests.flow.cli.dry_runs_kit import disks
 from tests.flow.commands import document, typed
@@ -88,7 +89,10 @@ def test_an_error_is_a_finding_and_the_other_checks_run(world):
 
 
 def test_an_error_of_the_status_is_a_finding(world):
-    world.net.nodes["a"].paths.signing.write_bytes(b"{")
+    def fails(_call):
+        raise Refused("broken", "the status has failed", "run `keel mesh status` again")
+
+    world.net.nodes["a"].proc.answers["age", "--version"] = fails
     assert first(world)["evidence"] == ["this error stopped the check status"]
 
 
