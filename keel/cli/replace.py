@@ -1,6 +1,5 @@
 """`keel mesh replace`."""
 
-import os
 import sys
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from functools import cache, partial
@@ -11,7 +10,6 @@ from keel.cli.command_types import Report, absolute, argument, changes, flag, re
 from keel.cli.help_text import special
 from keel.cli.invite import token_rows
 from keel.formats import codec
-from keel.mesh.etcd.signer import export as signer_export, state as signer_state
 from keel.mesh.etcdstate import exposed_root
 from keel.mesh.etcdstate.signer import signer_member
 from keel.mesh.etcdstate.state import State
@@ -19,7 +17,8 @@ from keel.mesh.lifecycle import accept
 from keel.mesh.membership import commands, succession
 from keel.mesh.membership.members import Member, join_names
 from keel.mesh.monitoring.deciding import unreachable
-from keel.mesh.node import spec_file, store
+from keel.mesh.node import spec_file
+from keel.mesh.recovery import signer_files
 from keel.mesh.recovery.consent import MAX_DEAD
 from keel.mesh.replace import next_commands, replace as replace_flow, survey as replace_survey
 from keel.mesh.replace.replace import Replaced
@@ -90,13 +89,13 @@ def replace(
         raise UsageError("--passphrase-file can only be used with --from")
     if len(names) > MAX_DEAD:
         raise UsageError(f"at most {MAX_DEAD} members can be replaced at a time")
-    read_export = None
-    if source is not None:  # cached, so that a repeated survey does not prompt again
-        read_export = cache(partial(_read_export, host, source, passphrase_file))
+    ask = partial(prompt.read_passphrase, host.console, passphrase_file, twice=False)
+    # The cache keeps a repeated survey from prompting again.
+    open_files = cache(partial(signer_files.open_from, host, source, ask)) if source else None
     given = {"--key": key, "--from": source, "--passphrase-file": passphrase_file}
     options = [word for option, value in given.items() if value for word in (option, str(value))]
     options += ["--yes"] if yes else []
-    order = Order(names=tuple(names), key_file=key, read_export=read_export, options=tuple(options))
+    order = Order(names=tuple(names), key_file=key, open_files=open_files, options=tuple(options))
     spec = spec_file.load(host)
     if dry_run:
         yield _dry_run(replace_survey.survey(host, spec, order), order)
@@ -112,15 +111,6 @@ def replace(
         yield _waiting(result, waits=False)
     else:
         yield _replaced(host, spec, result, order)
-
-
-def _read_export(host: Host, source: Path, passphrase: str | None) -> signer_state.SignerState:
-    if os.path.isdir(source):
-        return signer_state.collect(host, store.require(host), source)
-    encrypted = signer_export.read_export(host, source)
-    return signer_export.decrypt(
-        encrypted, prompt.read_passphrase(host.console, passphrase, twice=False)
-    )
 
 
 def _dry_run(found: Survey, order: Order) -> Report:

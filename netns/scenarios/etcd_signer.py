@@ -2,7 +2,7 @@
 
 The signer's machine is lost. Another member becomes the signer from an export, and no etcd
 restarts. The old machine returns as an ordinary member, and warns about its copy of the keys. Then
-`signer move` moves the keys back to that machine.
+`signer move` moves the keys back to that machine. The same happens with the recovery key.
 
 Finally the signer is lost with its keys. Another member creates a new root, with the commands that
 the hint names.
@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import json
 import re
+from collections.abc import Sequence
 from functools import partial
 from typing import Any
 
@@ -26,6 +27,7 @@ LINK = "5ms,0ms,0%"
 
 EVERYONE = names(3)
 A, B, C = EVERYONE
+MIXED = (B,)
 SIGNER = ["keel", "mesh", "etcd", "signer"]
 KEYS = "/root/signer.export"
 WORDS = "four random words are easy\n"
@@ -39,36 +41,47 @@ def run(lab: Lab, report: Report) -> None:
     etcdcluster.wait_for_voters(lab, EVERYONE)
     lab.exec(A, [*SIGNER, "export", KEYS, *BY_STDIN], input=WORDS)
     keys = lab.exec(A, ["base64", KEYS]).stdout
+    lab.exec(B, ["sh", "-euc", f"base64 -d >{KEYS}"], input=keys)
+    take_over(lab, report, [KEYS, *BY_STDIN])
+    lost = "systemctl stop etcd.service; rm -r /var/lib/keel-etcd/data/member"
+    lab.exec(C, etcdcluster.without_passes("sh", "-euc", lost))
+    lab.exec(C, ["keel", "mesh", "etcd", "recover"])
+    etcdcluster.wait_for_voters(lab, EVERYONE)
+    report.note("the new signer has replaced c in the cluster")
+    move_back(lab, report)
+    lab.exec(C, [*PROVIDE[:-2], "--revoke"])
+    etcdcluster.expect_one_cluster(lab, report, EVERYONE, "moved")
+    replacing.bring_key(lab, B, replacing.create_key(lab, A, report.note))
+    take_over(lab, report, [replacing.KEY_FILE])
+    move_back(lab, report)
+    lab.exec(C, [*PROVIDE[:-2], "--revoke"])
+    gone_with_its_keys(lab, report)
+
+
+def take_over(lab: Lab, report: Report, source: Sequence[str]) -> None:
     pids = {name: main_pid(lab, name) for name in (B, C)}
     lab.kill(A)
-    lab.exec(B, ["sh", "-euc", f"base64 -d >{KEYS}"], input=keys)
-    output = lab.exec(B, [*SIGNER, "replace", "--from", KEYS, *BY_STDIN], input=WORDS).stdout
+    output = lab.exec(B, [*SIGNER, "replace", "--from", *source], input=WORDS).stdout
     replaced = output == "Made this node the signer instead of a.\n"
-    report.expect(replaced, f"a is offline: {output.strip()}")
+    report.expect(replaced, f"a is offline, and b has opened {source[0]}: {output.strip()}")
     lab.wait(partial(signs, lab, C, B), PATIENCE_SECONDS, "c to accept b as the signer")
     lab.wait(partial(provided, lab, C), PATIENCE_SECONDS, "b to sign for c")
     report.note("b signs a certificate for a program on c")
     same = {name: main_pid(lab, name) for name in (B, C)} == pids
     report.expect(same, "no etcd was restarted")
     comes_back(lab, report)
-    lost = "systemctl stop etcd.service; rm -r /var/lib/keel-etcd/data/member"
-    lab.exec(C, etcdcluster.without_passes("sh", "-euc", lost))
-    lab.exec(C, ["keel", "mesh", "etcd", "recover"])
-    etcdcluster.wait_for_voters(lab, EVERYONE)
-    report.note("the new signer has replaced c in the cluster")
+
+
+def move_back(lab: Lab, report: Report) -> None:
     output = lab.exec(B, [*SIGNER, "move", A]).stdout
     report.expect(output == "The signer is now a.\n", f"b moves the keys to a: {output.strip()}")
     for name in EVERYONE:
         lab.wait(
             partial(signs, lab, name, A), PATIENCE_SECONDS, f"{name} to accept a as the signer"
         )
-    lab.exec(C, [*PROVIDE[:-2], "--revoke"])
-    etcdcluster.expect_one_cluster(lab, report, EVERYONE, "moved")
-    gone_with_its_keys(lab, report)
 
 
 def gone_with_its_keys(lab: Lab, report: Report) -> None:
-    replacing.bring_key(lab, B, replacing.create_key(lab, A, report.note))
     lab.kill(A)
     lab.exec(B, ["keel", "mesh", "remove", A, "--key", replacing.KEY_FILE, "--confirm", A])
     refusal = json.loads(lab.exec(B, [*SIGNER, "replace", "--json"], check=False).stdout)

@@ -23,6 +23,7 @@ from keel.mesh.etcdstate import lost_records
 from keel.mesh.etcdstate.state import State
 from keel.mesh.node import store
 from keel.mesh.reconcile import etcd_client
+from keel.mesh.recovery import signer_files
 from keel.places.unit_names import ETCD_UNIT
 from keel.ports import Host
 from keel.results.errors import UsageError
@@ -69,7 +70,7 @@ def _read_command(text: str) -> str:
         argument(
             "--bundle",
             "FILE",
-            "sign with this export of the signer's keys, and write to --out (default: ./NAME)",
+            "sign with this recovery key or export, and write to --out (default: ./NAME)",
             type=absolute,
         )
     ),
@@ -116,9 +117,9 @@ def credentials(
 
     Special cases:
 
-    If the signer is unreachable, use --bundle with a file from `keel mesh etcd signer export`. That
-    works on any machine, and needs no root privileges. The certificate is valid for a week, and
-    cannot be revoked.
+    If the signer is unreachable, use --bundle with the mesh's recovery key. A file from `keel mesh
+    etcd signer export` also works outside the mesh, and needs no root privileges. The certificate
+    is valid for a week, and cannot be revoked.
     """
     chosen = [bool(owner), bool(out or bundle), bool(acknowledge), revoke]
     if sum(chosen) > 1:
@@ -243,14 +244,16 @@ def _command_cell(node: store.Node, program: credential_commands.ListedProgram) 
 
 def _from_bundle(host: Host, name: str, bundle: Path, passphrase: str | None, to: Path) -> Report:
     ask = partial(prompt.read_passphrase, host.console, passphrase, twice=False)
-    leaf, root, time = offline.issue_offline(host, name, bundle, ask, to)
+    leaf, root, time = offline.issue_offline(
+        host, name, bundle, lambda: signer_files.open_from(host, bundle, ask).state, to
+    )
     exported = codec.time_text(time)
     expiry = codec.format_time(leaf.not_valid_after_utc)
     fingerprint = certs.fingerprint(root)
     paths = _files(to)
     notes = (
         f"Created a certificate that is valid until {expiry}.",
-        f"Signed with root g{certs.generation_of(root)} from the export of {exported}.",
+        f"Signed with root g{certs.generation_of(root)} from the signer's files of {exported}.",
         f"The root's fingerprint is {fingerprint}.",
     )
     return report(

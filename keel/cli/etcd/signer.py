@@ -1,6 +1,5 @@
 """`keel mesh etcd signer` shows, exports, moves or replaces the signer."""
 
-import os
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -10,14 +9,12 @@ from keel.cli.command_types import Report, absolute, argument, changes, report
 from keel.cli.help_text import special
 from keel.formats import codec
 from keel.mesh.etcd.signer import export as signer_export, move as signer_move
-from keel.mesh.etcdstate.signer import signer_member
-from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import commands, members
 from keel.mesh.membership.records import Direction
 from keel.mesh.monitoring.observing import signer_view
 from keel.mesh.node import store
-from keel.mesh.recovery import signer_copy
-from keel.mesh.replace import own_key
+from keel.mesh.recovery import signer_copy, signer_files
+from keel.mesh.replace import signer_role
 from keel.ports import Host
 from keel.results.errors import UsageError
 from keel.results.remedy import Case, run, when
@@ -40,7 +37,7 @@ ACTS = ("export", "move", "replace")
         argument(
             "--from",
             "PATH",
-            "with replace: read the keys from an export, or from a copy of the old signer's"
+            "with replace: the mesh's recovery key, an export, or a copy of the old signer's"
             " /var/lib/keel/etcd",
             dest="source",
         )
@@ -74,14 +71,13 @@ def signer(
     Special cases:
 
     On the signer, `export FILE` writes the signer's keys to a new file that is encrypted with a
-    passphrase. `keel mesh etcd credentials --bundle` can issue a certificate from that file.
+    passphrase. `keel mesh etcd credentials --bundle` can issue a certificate from that file,
+    even outside the mesh.
 
     To take over the role of a dead signer without replacing its machine, run `keel mesh etcd signer
-    replace --from PATH` on another member that runs etcd. The root certificate stays the same, and
-    nothing restarts.
-
-    A signer that has lost the root's key gets the key back with the same command. On that signer,
-    PATH may also be the mesh's recovery key.
+    replace --from recovery.key` on another member that runs etcd. The root certificate stays the
+    same, and nothing restarts. A signer that has lost the root's key gets the key back with the
+    same command.
 
     Without --from, `replace` creates a new root certificate, and etcd restarts on one member at a
     time. The old signer must be removed first, and the other members must trust this node. The
@@ -173,20 +169,16 @@ def _move(host: Host, name: str) -> Report:
 def _replace(host: Host, source: Path, passphrase: str | None) -> Report:
     ask = partial(prompt.read_passphrase, host.console, passphrase, twice=False)
     node = store.require(host)
-    ask_for_file = None if os.path.isdir(source) else ask
-    if own_key.is_lost(host, node):
-        own_key.regain(host, node, source, ask_for_file)
-        hint = f"keep {source} outside the mesh, and not on this node" if ask_for_file else ""
-        return _report_signer("this node", "This node has the root's key again.", hint)
-    member = signer_member(State(host, node))
-    previous = signer_export.replace(host, node, source, ask_for_file)
-    text = f"Made this node the signer instead of {previous}."
-    if member is None:
-        return _report_signer("this node", text)
-    if_lost = when(Case.LOST, [previous], run(commands.replace(node.view, [member.key])))
-    return _report_signer("this node", text, str(if_lost))
+    previous = signer_role.take(host, node, partial(signer_files.open_from, host, source, ask))
+    hints = [] if source.is_dir() else [f"keep {source} outside the mesh, and not on this node"]
+    if previous == node.key:
+        return _report_signer("this node", "This node has the root's key again.", *hints)
+    name = node.name_of(previous)
+    if node.view.by_key(previous):
+        hints.insert(0, str(when(Case.LOST, [name], run(commands.replace(node.view, [previous])))))
+    return _report_signer("this node", f"Made this node the signer instead of {name}.", *hints)
 
 
-def _report_signer(name: str, text: str, hint: str = "") -> Report:
-    notes = (f"hint: {hint}",) if hint else ()
+def _report_signer(name: str, text: str, *hints: str) -> Report:
+    notes = tuple(f"hint: {hint}" for hint in hints)
     return report("keel.signer-moved/1", text, signer=name, notes=notes)

@@ -9,6 +9,10 @@ from keel.values.types import SigningKey
 
 VOTING = '"Voting out a dead senior member" in docs/reference-recovery.md'
 NEW_MESH = '"Moving the data into a new mesh" in docs/reference-recovery.md'
+SIGNER_SOURCES = (
+    "the mesh's recovery key, a file from `keel mesh etcd signer export`, or a copy of the signer's"
+    " /var/lib/keel/etcd"
+)
 
 
 def trust_signer(name: str) -> Remedy:

@@ -53,8 +53,8 @@ def require(node: Node) -> RecoveryKey:
     return node.view.recovery_key
 
 
-def unlock(host: Host, node: Node, key_file: Path) -> Unlocked:
-    """Decrypt the seed with the operator's private key."""
+def unlock(host: Host, node: Node, key_file: Path, text: Secret | None = None) -> Unlocked:
+    """Decrypt the seed with the operator's private key. `text` is its text, if it was read."""
     record = require(node)
     if files.obtain(host, node, record.seed, store.others(node)) is None:
         raise Refused(
@@ -64,7 +64,8 @@ def unlock(host: Host, node: Node, key_file: Path) -> Unlocked:
             ' file are lost, see "All machines are lost" in docs/recovery.md',
         )
     try:
-        seed = encryption.decrypt_secret(host, host.paths.recovery / record.seed.digest, key_file)
+        file = host.paths.recovery / record.seed.digest
+        seed = encryption.decrypt_secret(host, file, key_file, text)
     except (BadSignature, BadValue) as error:
         remedy = (
             "copy the mesh's recovery key to this machine, and name that file. Its public key is"

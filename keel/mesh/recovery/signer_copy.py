@@ -36,9 +36,10 @@ FAST_RETRY_FOR = timedelta(minutes=10)  # after that, the signer asks every five
 
 
 class Opened(Struct, frozen=True, kw_only=True):
-    record: SignerCopy
     state: signer_state.SignerState
-    is_newest: bool
+    record: SignerCopy | None = None
+    """None if the files are from an export or from a directory."""
+    is_newest: bool = True
 
 
 def maintain(state: State) -> StepResult:

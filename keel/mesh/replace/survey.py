@@ -34,6 +34,7 @@ from keel.mesh.node.store import Node
 from keel.mesh.reach.tolerance import LastPath
 from keel.mesh.recovery import consent, key as recovery_key, takeover
 from keel.mesh.recovery.key import Unlocked
+from keel.mesh.recovery.signer_copy import Opened
 from keel.mesh.replace import lost_signer, other_ways, successor_first, targets as replace_targets
 from keel.mesh.replace.other_ways import Retry
 from keel.mesh.replace.successor_first import LostRelay
@@ -59,8 +60,8 @@ class Order(Struct, frozen=True, kw_only=True):
 
     names: tuple[str, ...]
     key_file: Path | None = None
-    read_export: Callable[[], SignerState] | None = None
-    """Reads the files that --from names. It may ask for a passphrase."""
+    open_files: Callable[[], Opened] | None = None
+    """Opens the files that --from names. It may ask for a passphrase."""
     options: tuple[str, ...] = ()
     """The options to repeat in the next command."""
 
@@ -130,7 +131,7 @@ def begin(host: Host, order: Order) -> Survey:
     removed.refuse_removed(host, node)
     commit_confirm.refuse_pending(host)
     invites, now = invite_cancellation.as_if_cancelled(host, node), host.clock.now()
-    has_key, has_export = order.key_file is not None, order.read_export is not None
+    has_key, has_export = order.key_file is not None, order.open_files is not None
     retry = Retry(view=node.view, dead=(), has_key=has_key, has_export=has_export)
     try:
         targets = tuple(replace_targets.resolve(node.roster, node.view, invites, order.names, now))
@@ -222,7 +223,7 @@ def _refuse_without_key(host: Host, found: Survey, order: Order, lost: LostRelay
     if found.keys is not None or (node.view.recovery_key is None and senior in lost.cut_off):
         return
     state = _state(host, node)
-    if _signer_is_dead(state, found) and order.read_export is None:
+    if _signer_is_dead(state, found) and order.open_files is None:
         raise other_ways.without_signer_files(node, found.retry, _signer_name(state))
     _refuse_without_right(found)
 
@@ -356,7 +357,7 @@ def _find_signer_files(host: Host, found: Survey, order: Order) -> Survey:
         )
         return found  # etcd has died altogether, and only the mesh is left
     # No other member can reset etcd, and a new root is safe, because it revives no replaced root.
-    must_act = found.needs_reset and found.keys is not None and order.read_export is None
+    must_act = found.needs_reset and found.keys is not None and order.open_files is None
     try:
         is_behind = takeover.check_behind(state, found.retry.command(), may_make_root=must_act)
     except Refused:
@@ -364,16 +365,10 @@ def _find_signer_files(host: Host, found: Survey, order: Order) -> Survey:
         asked = found.request(consent.Stage.CHECK)
         consent.check(host, store.require(host), found.node.key, asked)
         raise
-    if order.read_export is not None:
-        found = replace(found, signer_files=order.read_export())
-    elif found.keys is not None:
-        if is_behind or (opened := takeover.find_copy(state, found.keys)) is None:
-            found = replace(found, needs_new_root=True)
-        else:
-            outdated = None if opened.is_newest else opened.record
-            found = replace(found, signer_files=opened.state, outdated_copy=outdated)
-    else:
+    if order.open_files is None and found.keys is None:
         raise other_ways.without_signer_files(found.node, found.retry, _signer_name(state))
+    found = found if is_behind else _with_files(state, found, order)
+    found = replace(found, needs_new_root=found.signer_files is None)
     skip = signer_record.SKIPPED_EPOCHS
     if found.signer_files is None:
         export.next_generation(host, found.node, skip)  # refuses if no number is left
@@ -381,7 +376,7 @@ def _find_signer_files(host: Host, found: Survey, order: Order) -> Survey:
         try:
             signer_record.draft_takeover(host, found.node, found.signer_files, skip=skip)
         except Refused as refusal:
-            if refusal.rule != rule_names.SIGNER_STATE or order.read_export is None:
+            if refusal.rule != rule_names.SIGNER_STATE or order.open_files is None:
                 raise
             raise other_ways.with_unusable_export(refusal, found.node, found.retry) from None
     _refuse_too_few(found)
@@ -394,20 +389,27 @@ def _find_own_files(state: State, found: Survey, order: Order) -> Survey:
     The signer takes over from itself, like any other survivor. So it accepts only the key of a root
     that the newest signing record trusts.
     """
-    host, node = state.host, found.node
-    if order.read_export is not None:
-        copied = order.read_export()
-        signer_record.root_for_takeover(host, node, copied)  # refuses the key of another root
-    elif found.keys is not None and (opened := takeover.find_copy(state, found.keys)):
-        copied = opened.state
-        found = replace(found, outdated_copy=None if opened.is_newest else opened.record)
-    elif node.view.recovery_key and any(node.was_capable(one.key) for one in found.targets):
-        raise other_ways.without_own_key(node, found.retry, found.survivors)
-    else:
+    node = found.node
+    found = _with_files(state, found, order)
+    if found.signer_files is None:
+        if node.view.recovery_key and any(node.was_capable(one.key) for one in found.targets):
+            raise other_ways.without_own_key(node, found.retry, found.survivors)
         return found
+    signer_record.root_for_takeover(state.host, node, found.signer_files)  # refuses another root
     takeover.check_behind(state, found.retry.command(), may_make_root=False)
     _refuse_too_few(found)
-    return replace(found, signer_files=copied, regains_key=True)
+    return replace(found, regains_key=True)
+
+
+def _with_files(state: State, found: Survey, order: Order) -> Survey:
+    """Add the signer's files from --from, or else those that --key opens, if there are any."""
+    opened: Opened | None
+    if order.open_files is not None:
+        opened = order.open_files()
+    elif found.keys is None or (opened := takeover.find_copy(state, found.keys)) is None:
+        return found
+    outdated = None if opened.is_newest else opened.record
+    return replace(found, signer_files=opened.state, outdated_copy=outdated)
 
 
 def _refuse_too_few(found: Survey) -> None:

@@ -7,6 +7,8 @@ from keel.mesh.etcdpki import certs
 from keel.mesh.etcdpki.ledger import Event
 from keel.mesh.etcdstate import files, signer
 from keel.mesh.etcdstate.state import State
+from keel.mesh.recovery.signer_files import open_from
+from keel.mesh.replace import signer_role
 from keel.values.types import Secret
 from tests.earlier_release import vote_out
 from tests.flow.arranged import arranged
@@ -42,8 +44,8 @@ def move_again(world: World) -> None:
 
 def replace(world: World) -> None:
     """Use the old signer's disk, because decrypting an export takes seconds."""
-    host, node = world.host("b"), world.loaded("b")
-    tolerate(lambda: signer_export.replace(host, node, world.host("a").paths.etcd, None))
+    host, node, disk = world.host("b"), world.loaded("b"), world.host("a").paths.etcd
+    tolerate(lambda: signer_role.take(host, node, lambda: open_from(host, disk, None)))
 
 
 def replace_again(world: World) -> None:

@@ -3,7 +3,6 @@
 import pytest
 
 from keel.mesh.etcd.ca import revocation
-from keel.mesh.etcd.signer import export
 from keel.mesh.etcdmsg import seal_by_root
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdpki.crls import Reason
@@ -11,6 +10,7 @@ from keel.mesh.etcdstate.signer import signer_epoch, signer_of
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import MAX_COUNTER, SIGNING, Direction, SigningRecord
 from keel.mesh.node import store
+from keel.mesh.recovery.signer_files import open_from
 from keel.values.types import LOCALHOST, Secret
 from tests.earlier_release import vote_out
 from tests.flow.arranged import given
@@ -115,10 +115,8 @@ def test_a_signer_that_is_cut_off_is_voted_out_and_its_root_replaced(world, has_
 
 
 def test_an_export_has_the_root_s_key_and_no_key_of_the_mesh(world):
-    encrypted = export.read_export(world.host("b"), home(world) / "export")
-    content = b"".join(
-        file.data for file in export.decrypt(encrypted, Secret(PASSPHRASE.encode())).files
-    )
+    opened = open_from(world.host("b"), home(world) / "export", lambda: Secret(PASSPHRASE.encode()))
+    content = b"".join(file.data for file in opened.state.files)
     paths = world.host("a").paths
     assert (paths.generation(1) / "root.key").read_bytes() in content
     for key in (paths.signing_key, paths.wireguard_key):

@@ -67,7 +67,13 @@ def encrypt_secret(host: Host, secret: Secret, recipient: str) -> bytes:
     return _run(host, ("age", "--encrypt", f"--recipient={recipient}"), stdin=secret.reveal())
 
 
-def decrypt_secret(host: Host, file: Path, key: Path) -> Secret:
+def as_key_text(content: Secret) -> Secret | None:
+    """Return the text of a file that has a private key, which may be damaged or locked."""
+    text = text_input.decode_text(content.reveal()[:MAX_KEY_BYTES], "replace")
+    return Secret(text.encode()) if key_text.has_marker(text) or key_text.is_locked(text) else None
+
+
+def decrypt_secret(host: Host, file: Path, key: Path, text: Secret | None = None) -> Secret:
     """Decrypt what `encrypt_secret` returned, into memory. Raises the same errors as `decrypt`."""
     needs_terminal = Refused(
         "key-needs-terminal",
@@ -76,7 +82,8 @@ def decrypt_secret(host: Host, file: Path, key: Path) -> Secret:
         f" removes that of an SSH key, and `age --decrypt -o COPY {_quote(key)}`"
         " that of an age key",
     )
-    identity = _age_identity(host, file, key, _read_key(host, file, key), needs_terminal)
+    content = _read_key(host, file, key) if text is None else text.reveal().decode()
+    identity = _age_identity(host, file, key, content, needs_terminal)
     argv = ("age", "--decrypt", "--identity=-", "--", str(file))
     try:
         return Secret(_run(host, argv, stdin=identity))

@@ -3,7 +3,7 @@
 Invariants:
 (S1) Once a signing record exists, only the node that the record names signs, whatever keys other
      nodes have. Before that, the signer is the node that has the first root's key. The one
-     exception is `credentials --bundle`, which signs with an export on any machine.
+     exception is `credentials --bundle`, which signs with the recovery key or an export.
 (S2) The signer grants nothing while its clock differs from most members' clocks, or while it has to
      catch up with what was signed before (keel.mesh.etcd.signer.catch_up).
 (S3) A grant is in the ledger before the grant is sent. So every grant can be revoked, and the same

@@ -1,12 +1,11 @@
 """`keel mesh etcd signer export` backs up the signer's keys, and `replace` replaces a lost signer.
 
-With an export or the old signer's disk, the same root continues to sign. Without either, a new root
-replaces the old root as in a rotation (keel.mesh.etcd.rotation), but with no rollback.
+With the old signer's files, the same root continues to sign. Without them, a new root replaces the
+old root as in a rotation (keel.mesh.etcd.rotation), but with no rollback.
 
 Invariants:
 * (X1) An export is always encrypted, and never overwrites a file.
-* (X2) A signer that responds is not replaced. The check is repeated after the passphrase was
-  entered.
+* (X2) A signer that responds is not replaced.
 * (X3) Signing is suspended before the new signing record is written. So the new signer grants
   nothing before it has caught up (keel.mesh.etcd.signer.catch_up).
 * (X4) `signer replace` creates a new root only if every other member that can run etcd would accept
@@ -16,7 +15,6 @@ Invariants:
   replaces all roots at once. Such a member could not restart etcd to load a second root.
 """
 
-import errno
 import hashlib
 from collections.abc import Callable
 from contextlib import suppress
@@ -54,7 +52,6 @@ from keel.ports import Host
 from keel.results import rule_names
 from keel.results.errors import BadSignature, BadValue, Refused
 from keel.results.remedy import Case, Remedy, run, when
-from keel.text.text_input import UnreadableFile, read_file
 from keel.values.types import Fingerprint, MeshId, Secret, SigningKey, parse_hex
 
 MAGIC = b"keel signer 1 "  # followed by the mesh's ID, a newline and the ciphertext
@@ -66,14 +63,6 @@ class Exported(Struct, frozen=True, kw_only=True):
 
     time: datetime
     root: Fingerprint
-
-
-class Encrypted(Struct, frozen=True, kw_only=True):
-    """An export that was read, but not decrypted yet."""
-
-    file: Path
-    mesh: MeshId
-    sealed: bytes
 
 
 def export(host: Host, node: Node, file: Path, ask: Callable[[], Secret]) -> None:
@@ -101,28 +90,6 @@ def last_export(host: Host) -> Exported | None:
     return last if last and root and last.root == certs.fingerprint(root.certificate) else None
 
 
-def replace(host: Host, node: Node, source: Path, ask: Callable[[], Secret] | None) -> str:
-    """Become the signer with the same root, and return the old signer's name.
-
-    With `ask`, which prompts for the passphrase, `source` is an export. Otherwise `source` is a
-    copy of the old signer's /var/lib/keel/etcd.
-    """
-    previous_name = node.name_of(_require_signer_gone(host, node))
-    signer_record.next_epoch(host, node)  # refuses if no epoch is left
-    encrypted = (
-        read_export(host, source) if ask else None
-    )  # a wrong file is refused before the prompt
-    step = f"make this node the signer instead of {previous_name}, with the same root"
-    host.begin((True, "sign", "this node", step))
-    if ask and encrypted:
-        state = decrypt(encrypted, ask())
-        _require_signer_gone(host, store.require(host))  # The prompt may have waited for hours.
-    else:
-        state = signer_state.collect(host, node, source)
-    take_over(host, state)
-    return previous_name
-
-
 def take_over(host: Host, state: signer_state.SignerState) -> None:
     """Become the signer with these files. The caller has checked that the old signer is gone."""
     with State(host).locked() as current:
@@ -147,7 +114,7 @@ def _announce(host: Host) -> None:
     broadcast.push_records(host, node, store.others(node), (raw,))
 
 
-def _require_signer_gone(host: Host, node: Node) -> SigningKey:
+def require_signer_gone(host: Host, node: Node) -> SigningKey:
     """Refuse unless another member is the signer and does not respond (X2). Return its key."""
     state = State(host, node)
     key = signer.verified_signer(state)
@@ -201,7 +168,7 @@ def refuse_outdated(state: State, answers: health_probe.Answers, epoch: int) -> 
 
 def begin_new_root(host: Host, node: Node) -> Direction:
     """Become the signer with a new root, because the old root's key is lost."""
-    previous = _require_signer_gone(host, node)
+    previous = require_signer_gone(host, node)
     root = f"g{next_generation(host, node)}"
     answers = _refuse_unwanted(host, node, previous)
     # Such a member could not restart etcd to load a second root.
@@ -316,55 +283,30 @@ def _way_to_new_root(
     return Remedy.of(remedy, f"{no_key}, and try again")
 
 
-def is_export(file: Path) -> bool:
-    """A pipe is not opened, because it can be read only once. It counts as an export."""
-    with suppress(UnreadableFile):
-        if file.is_file():
-            return MAGIC in read_file(file, max_bytes=signer_state.MAX_BYTES).replace(b"\0", b"")
-    return True
+def is_export(raw: bytes) -> bool:
+    """An export that was copied as text has a CR, a byte order mark, or is in UTF-16."""
+    return MAGIC in raw.partition(b"\n")[0].replace(b"\0", b"")
 
 
-def read_export(host: Host, file: Path) -> Encrypted:
-    try:
-        with host.console.asking():
-            raw = read_file(file, max_bytes=signer_state.MAX_BYTES)
-    except UnreadableFile as error:
-        missing = error.error_number == errno.ENOENT
-        why = f"{file} does not exist" if missing else f"{file}: {error.problem}"
-        raise _no_export(why) from error
+def decrypt(file: Path, raw: bytes, ask: Callable[[], Secret]) -> signer_state.SignerState:
+    """`raw` is the content of `file`. `ask` prompts for the passphrase."""
     first, _, sealed = raw.partition(b"\n")
     try:
         mesh = MeshId(parse_hex(first.removeprefix(MAGIC).decode("ascii"), size=16))
     except ValueError as error:
-        if MAGIC in first.replace(b"\0", b""):  # with a CR, a byte order mark, or in UTF-16
-            raise Refused(
-                rule_names.SIGNER_STATE,
-                f"{file} is damaged: the export is a binary file, but was copied as text",
-                "copy the original export again, for example with scp",
-            ) from error
-        raise _no_export(f"{file} is not an export of the signer's keys") from error
-    return Encrypted(file=file, mesh=mesh, sealed=sealed)
-
-
-def decrypt(export: Encrypted, entered: Secret) -> signer_state.SignerState:
-    for candidate in passphrase.candidates(entered):
+        raise Refused(
+            rule_names.SIGNER_STATE,
+            f"{file} is damaged: the export is a binary file, but was copied as text",
+            "copy the original export again, for example with scp",
+        ) from error
+    for candidate in passphrase.candidates(ask()):
         with suppress(BadSignature, BadValue):
-            private = _derive_key(export.mesh, candidate).private
-            return signer_state.parse(unseal(private, export.sealed))
+            return signer_state.parse(unseal(_derive_key(mesh, candidate).private, sealed))
     raise Refused(
         "passphrase-wrong",
-        f"the passphrase is wrong, or {export.file} is damaged",
+        f"the passphrase is wrong, or {file} is damaged",
         "check the passphrase, and try again. To detect damage, compare the file with another copy"
         " using `sha256sum`",
-    )
-
-
-def _no_export(why: str) -> Refused:
-    return Refused(
-        rule_names.SIGNER_STATE,
-        why,
-        "name a file that `keel mesh etcd signer export` wrote. `keel mesh etcd signer replace"
-        " --from` also accepts a copy of the signer's /var/lib/keel/etcd",
     )
 
 

@@ -25,6 +25,7 @@ from keel.mesh.etcd.signer.succession import find_newer as find_newer
 from keel.mesh.etcdmsg import seal_by_root
 from keel.mesh.etcdpki import bundle, certs
 from keel.mesh.etcdstate import files, lost_records, signer
+from keel.mesh.etcdstate.remedies import SIGNER_SOURCES
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import dsse
 from keel.mesh.membership.records import (
@@ -138,7 +139,7 @@ def root_for_takeover(host: Host, node: Node, state: signer_state.SignerState) -
         rule_names.SIGNER_STATE,
         f"the signer's files contain no key of a root that {node.name} can sign with. They are"
         " from another mesh, or from before the root was replaced",
-        "use a newer export, or a copy of /var/lib/keel/etcd from the signer's disk",
+        f"name {SIGNER_SOURCES}",
     )
 
 

@@ -8,6 +8,8 @@ from keel.mesh.etcd.signer import (
 )
 from keel.mesh.etcdstate import signer
 from keel.mesh.etcdstate.state import State
+from keel.mesh.recovery.signer_files import open_from
+from keel.mesh.replace import signer_role
 from keel.values.types import Secret
 from tests.flow.commands import typed
 from tests.flow.growing import FOUNDERS
@@ -58,8 +60,8 @@ def export(world):
 
 
 def replace(world, name, file, words=WORDS):
-    ask = words and (lambda: words)
-    signer_export.replace(world.host(name), world.loaded(name), file, ask)
+    host = world.host(name)
+    signer_role.take(host, world.loaded(name), lambda: open_from(host, file, lambda: words))
 
 
 def gone(world):

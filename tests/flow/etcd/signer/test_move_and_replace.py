@@ -353,7 +353,7 @@ def test_an_export_makes_a_certificate_for_a_week_anywhere(world):
 
 @pytest.mark.parametrize(
     ("file", "expected"),
-    [("", "is a directory"), ("words", "is not an export"), ("none", "does not exist")],
+    [("", "has no key of a root"), ("words", "nor an export"), ("none", "does not exist")],
 )
 def test_bundle_refuses_a_file_that_is_not_an_export(world, file, expected):
     root = world.net.nodes["a"].root

@@ -1,0 +1,74 @@
+"""Every command that reads the signer's keys takes the recovery key, an export and a directory."""
+
+import shutil
+
+import pytest
+
+from keel.mesh.etcdstate.state import State
+from tests.cli.test_passphrase import fifo
+from tests.flow.arranged import given
+from tests.flow.commands import document
+from tests.flow.etcd.signer.move_and_replace_kit import WORDS, export, rounds, signs_for_all
+from tests.flow.replace.replace_kit import die, disk_of, key, machines, run, three
+
+world = given(three)
+
+TAKE_OVER = "mesh etcd signer replace --from"
+
+
+def backup(world):
+    return shutil.copytree(disk_of(world, "a"), world.net.nodes["b"].root / "backup", symlinks=True)
+
+
+def exported(world):
+    words = world.net.nodes["b"].root / "words"
+    words.write_bytes(WORDS.reveal())
+    words.chmod(0o600)
+    return f"{export(world)} --passphrase-file {words}"
+
+
+SOURCES = [key, backup, pytest.param(exported, marks=pytest.mark.lives)]
+
+
+@pytest.mark.parametrize("source", SOURCES)
+def test_another_member_takes_over_with_the_same_root(world, source):
+    roots, path = State(world.host("b")).roots, source(world)
+    die(world, "a")
+    assert run(world, "b", f"{TAKE_OVER} {path}") == "Made this node the signer instead of a."
+    rounds(world, "bc")
+    signs_for_all(world, "b", "bc")
+    assert State(world.host("b")).roots == roots
+
+
+@pytest.mark.parametrize("source", SOURCES)
+def test_a_replacement_keeps_the_root(world, source):
+    roots, path = State(world.host("b")).roots, source(world)
+    die(world, "a")
+    run(world, "b", f"mesh replace a --key {key(world)} --yes --from {path}")
+    assert State(world.host("b")).authority.certificate == roots[0]
+
+
+@pytest.mark.parametrize("source", SOURCES)
+def test_a_program_gets_a_certificate_while_the_signer_is_off(world, source):
+    path, out = source(world), world.net.nodes["b"].root / "rescue"
+    die(world, "a")
+    run(world, "b", f"mesh etcd credentials rescue --out {out} --bundle {path}")
+    assert len(list(out.iterdir())) == 3
+
+
+def test_the_recovery_key_may_come_through_a_pipe(world):
+    pipe = world.net.nodes["b"].root / "pipe"
+    die(world, "a")
+    with fifo(pipe, key(world).read_bytes()):
+        run(world, "b", f"{TAKE_OVER} {pipe}")
+
+
+def test_another_file_is_refused_with_the_recovery_key_as_the_first_advice(world):
+    notes = world.net.nodes["b"].root / "notes"
+    notes.write_text("The key is in the safe.\n")
+    die(world, "a")
+    before = machines(world)
+    status, error = document(world, "b", f"{TAKE_OVER} {notes}")
+    assert (status, error["rule"]) == (3, "signer-state")
+    assert error["remedy"].startswith("name the mesh's recovery key, ")
+    assert machines(world) == before
