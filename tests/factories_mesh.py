@@ -11,10 +11,10 @@ from ipaddress import IPv6Address
 
 from keel.mesh.membership import dsse, key_pairs, roster
 from keel.mesh.membership.addressing import address_of, mesh_id_of
+from keel.mesh.membership.announced import KINDS_OF_MESSAGE
 from keel.mesh.membership.dsse import Envelope
 from keel.mesh.membership.key_pairs import SigningPair
 from keel.mesh.membership.records import (
-    VERSIONS,
     Admission,
     CrlRecord,
     Generation,
@@ -122,7 +122,7 @@ class Mesh:
             endpoints=(),
             capability=Capability.ETCD,
             roots=tuple(key(root) for root in roots),
-            versions=VERSIONS,
+            versions=KINDS_OF_MESSAGE,
             lived=counter,
             counter=counter,
             time=at(counter),

@@ -3,10 +3,7 @@
 Invariants:
 (C1) The size of the input is checked before it is parsed. Duplicate keys, deep nesting, NaN,
      infinity and integers beyond MAX_INTEGER are rejected.
-(C2) Strict parsing rejects an unknown field. It is used for messages and signed records. Lenient
-     parsing is used for keel's own state files. It keeps an unknown field in the record's
-     `extra: Mapping[str, object]`, from where it is written back unchanged. A record without
-     `extra` rejects unknown fields in both modes.
+(C2) The reader chooses what happens to an unknown field (`Unknown`). It is refused by default.
 (C3) Bytes are written as standard base64, times as RFC 3339 in UTC with a Z, and IPv6 addresses in
      their compressed form. A field that is None is left out, so None must be its default. The
      entries of `extra` are written beside the record's other fields.
@@ -19,7 +16,7 @@ import math
 import re
 from collections.abc import Callable, Mapping
 from datetime import UTC, datetime
-from enum import Enum
+from enum import Enum, auto
 from ipaddress import IPv4Address, IPv4Network, IPv6Address
 from pathlib import Path
 from typing import Any, TypeVar
@@ -39,6 +36,16 @@ MAX_INTEGER = 2**64  # etcd's numbers have 64 bits; larger numbers could overflo
 _TIME = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d{1,6})?Z")
 
 
+class Unknown(Enum):
+    """What happens to a field that the record lacks."""
+
+    REFUSE = auto()  # for requests, and for signed records, which all members must judge alike
+    IGNORE = auto()  # for answers, which may be from a later release
+    KEEP = auto()
+    """For state files. The field is kept in `extra: Mapping[str, object]`, from where it is written
+    back unchanged. A record without `extra` refuses the field."""
+
+
 def dumps(value: object) -> bytes:
     """Return the deterministic JSON of a record (C3, C4)."""
     return json.dumps(
@@ -46,7 +53,7 @@ def dumps(value: object) -> bytes:
     ).encode()
 
 
-def loads(cls: type[T], raw: bytes, *, max_bytes: int, strict: bool = True) -> T:
+def loads(cls: type[T], raw: bytes, *, max_bytes: int, unknown: Unknown = Unknown.REFUSE) -> T:
     """Parse bytes into `cls` (C1, C2). Raises BadValue with the path of the first bad value."""
     if len(raw) > max_bytes:
         raise BadValue("", f"the size of {len(raw)} bytes exceeds the limit of {max_bytes} bytes")
@@ -55,7 +62,7 @@ def loads(cls: type[T], raw: bytes, *, max_bytes: int, strict: bool = True) -> T
     except (ValueError, RecursionError) as error:
         raise BadValue("", "not JSON") from error
     _check_bounds(value)
-    return from_json(cls, value, strict=strict)
+    return from_json(cls, value, unknown=unknown)
 
 
 def read_state(cls: type[T], path: Path, raw: bytes | None) -> T | None:
@@ -63,7 +70,7 @@ def read_state(cls: type[T], path: Path, raw: bytes | None) -> T | None:
     if raw is None:
         return None
     try:
-        return loads(cls, raw, max_bytes=MAX_STATE_BYTES, strict=False)
+        return loads(cls, raw, max_bytes=MAX_STATE_BYTES, unknown=Unknown.KEEP)
     except BadValue as error:
         raise StateCorrupt(path, error.summary()) from error
 
@@ -96,7 +103,9 @@ def to_json(value: object) -> Any:
             raise TypeError(f"no JSON form for {type(value).__name__}")
 
 
-def from_json(cls: type[T], value: object, *, path: str = "", strict: bool = True) -> T:
+def from_json(
+    cls: type[T], value: object, *, path: str = "", unknown: Unknown = Unknown.REFUSE
+) -> T:
     """Build `cls` from plain JSON values. Raises BadValue with the first bad value's path."""
     try:
         record = convert(value, cls, dec_hook=_parse_text)
@@ -107,7 +116,7 @@ def from_json(cls: type[T], value: object, *, path: str = "", strict: bool = Tru
         if missing := re.fullmatch("Object missing required field `(.*)`", problem):
             raise BadValue(_join(where, missing[1]), "missing") from error
         raise BadValue(where, problem) from error
-    _compare(record, value, path, strict)
+    _compare(record, value, path, unknown)
     return record
 
 
@@ -141,7 +150,7 @@ def _check_bounds(value: Any, depth: int = 1) -> None:
         raise BadValue("", "a number is out of range")
 
 
-def _compare(value: Any, given: Any, path: str, strict: bool) -> None:
+def _compare(value: Any, given: Any, path: str, unknown: Unknown) -> None:
     """Check what msgspec has ignored in `given`: unknown fields (C2), and other spellings (C3)."""
     match value:
         case bytes() if to_json(value) != given:
@@ -150,20 +159,20 @@ def _compare(value: Any, given: Any, path: str, strict: bool) -> None:
             raise BadValue(path, "expected a time in the form YYYY-MM-DDTHH:MM:SSZ")
         case tuple() | list():
             for number, item in enumerate(value):
-                _compare(item, given[number], f"{path}[{number}]", strict)
+                _compare(item, given[number], f"{path}[{number}]", unknown)
         case dict():
             for key, item in value.items():
-                _compare(item, given[key], _join(path, key), strict)
+                _compare(item, given[key], _join(path, key), unknown)
         case Struct():
             fields = fields_of(value)
             extra = fields.pop("extra", None)
             for key, item in given.items():
                 if key in fields:
-                    _compare(fields[key], item, _join(path, key), strict)
-                elif strict or extra is None or key == "extra":
-                    raise BadValue(_join(path, key), "unknown field")
-                else:
+                    _compare(fields[key], item, _join(path, key), unknown)
+                elif unknown is Unknown.KEEP and extra is not None and key != "extra":
                     extra[key] = item
+                elif unknown is not Unknown.IGNORE:
+                    raise BadValue(_join(path, key), "unknown field")
         case _:
             pass
 

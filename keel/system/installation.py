@@ -57,7 +57,7 @@ HELP_FILES = {
     "_keel": SHARE / "zsh/site-functions/_keel",
 }
 MANUAL = b"\nDocumentation=man:keel-mesh"  # marks a unit as keel's
-HEADER = "#!/bin/sh\n# Laid by keel"  # marks a program as keel's, also one of 0.11.0
+HEADER = "#!/bin/sh\n# Laid by keel"  # marks a program as keel's, also one of an earlier release
 NOTICE = "# Written by keel. `keel spec apply` undoes every change to this file.\n"
 PROGRAMS = {
     "keel": "entry()",

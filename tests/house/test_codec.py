@@ -114,7 +114,7 @@ def test_bad_input_is_refused_with_the_path_of_the_bad_value(raw, path):
 
 def test_unknown_fields_of_a_state_file_survive_a_rewrite():
     raw = b'{"later":{"a":[1]},"number":7}'
-    state = codec.loads(StateFile, raw, max_bytes=100, strict=False)
+    state = codec.loads(StateFile, raw, max_bytes=100, unknown=codec.Unknown.KEEP)
     assert state == StateFile(number=7, extra={"later": {"a": [1]}})
     assert codec.dumps(state) == raw
 
@@ -122,7 +122,7 @@ def test_unknown_fields_of_a_state_file_survive_a_rewrite():
 def test_unknown_fields_of_inner_records_survive_a_rewrite():
     raw = b'{"a":[{"later":null,"number":7},{"number":8}]}'
     cls = dict[str, tuple[StateFile, ...]]
-    assert codec.dumps(codec.loads(cls, raw, max_bytes=100, strict=False)) == raw
+    assert codec.dumps(codec.loads(cls, raw, max_bytes=100, unknown=codec.Unknown.KEEP)) == raw
 
 
 def test_a_record_without_extra_has_no_unknown_fields_in_a_state_file_either():

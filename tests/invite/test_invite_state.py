@@ -58,12 +58,15 @@ def test_no_repr_of_a_record_shows_the_secret():
 
 def test_the_record_survives_its_file_with_fields_of_a_later_version():
     raw = codec.dumps(record_types.replace(CLAIMED, extra={"later": [1]}))
-    assert codec.loads(InviteState, raw, max_bytes=len(raw), strict=False) == record_types.replace(
-        CLAIMED, extra={"later": [1]}
+    assert codec.loads(
+        InviteState, raw, max_bytes=len(raw), unknown=codec.Unknown.KEEP
+    ) == record_types.replace(CLAIMED, extra={"later": [1]})
+    assert (
+        codec.dumps(codec.loads(InviteState, raw, max_bytes=len(raw), unknown=codec.Unknown.KEEP))
+        == raw
     )
-    assert codec.dumps(codec.loads(InviteState, raw, max_bytes=len(raw), strict=False)) == raw
     with pytest.raises(BadValue):
-        codec.loads(InviteState, b"{}", max_bytes=len(raw), strict=False)
+        codec.loads(InviteState, b"{}", max_bytes=len(raw), unknown=codec.Unknown.KEEP)
 
 
 def test_at_most_sixteen_invites_are_open_and_closed_ones_do_not_count():

@@ -29,7 +29,7 @@ ADMITTED = Admitted(
     roster=(b"one", b"two"),
     etcd=EtcdPart(state=EtcdHint.FORMS, grant=b"grant", cluster_record=b"record"),
 )
-REFUSAL = Refusal(rule="join-name", text="no", remedy="choose another", details={"a": "b"})
+REFUSAL = Refusal(rule="join-name", text="no", remedy="choose another")
 ANSWER_MAGIC = b"keel/1 join-answer\n"
 
 

@@ -2,6 +2,7 @@
 
 import pytest
 
+from keel.mesh.membership.announced import Facts
 from keel.mesh.membership.members import chain, find, view
 from keel.results.errors import Refused
 from keel.values.record_types import replace
@@ -38,7 +39,7 @@ def test_a_members_newest_self_record_applies():
     found = member("a", A, MESH.said("a", counter=2), newest)
     assert (found.lived, found.self_record and found.self_record.counter) == (3, 3)
     assert (found.capability, found.roots) == (Capability.ETCD, (key("b"),))
-    assert found.speaks("log-end")
+    assert found.facts == Facts()
     assert found.exact_name == f"{found.name}~{found.key[:4]}"
 
 

@@ -30,5 +30,5 @@ def test_fields_of_a_later_version_survive_a_rewrite():
     for name in ("roots", "blocks"):
         document[name][0]["more"] = [name]
     raw = json.dumps(document, sort_keys=True, separators=(",", ":")).encode()
-    back = codec.loads(TrustStore, raw, max_bytes=1 << 20, strict=False)
+    back = codec.loads(TrustStore, raw, max_bytes=1 << 20, unknown=codec.Unknown.KEEP)
     assert codec.dumps(back) == raw

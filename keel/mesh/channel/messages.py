@@ -6,6 +6,7 @@ Invariants:
 (M2) A message is refused if its time differs from this node's clock by more than MAX_CLOCK_SKEW.
      An exchange of rosters is the exception, because each record has its own signature.
 (M3) A reply is accepted only if the request's receiver signed it, and it has the request's hash.
+     Its unknown fields are ignored, so an answer may gain a field.
 
 No nonce is stored. WireGuard drops replayed packets, and only the sender's key can use the sender's
 address. An attacker who could repeat a message could therefore also sign a new one.
@@ -25,6 +26,7 @@ from keel.mesh.membership import dsse
 from keel.mesh.membership.key_pairs import SigningPair
 from keel.mesh.node.clock_skew import RESTART_NTP
 from keel.results.errors import BadSignature, BadValue, PeerError, Refused
+from keel.values.record_types import replace
 from keel.values.types import MeshId, Nonce, SigningKey
 
 T = TypeVar("T")
@@ -139,6 +141,12 @@ def answer(
     return dsse.encode(dsse.seal(REPLY_KIND, reply, pair))
 
 
+def without_new_fields(body: object) -> object:
+    """Return the answer for 0.12.0, which refuses the fields in the class's `NEW_FIELDS`."""
+    new = dict.fromkeys(getattr(body, "NEW_FIELDS", ()))
+    return replace(body, **new) if new and isinstance(body, Struct) else body
+
+
 def open_reply(raw: bytes, cls: type[T], *, request: bytes, member: str) -> Answered[T]:
     """Verify the reply to `request` (M3). Raises PeerError for a refusal or an invalid reply."""
     if unsigned := parse_plain(raw):
@@ -146,7 +154,7 @@ def open_reply(raw: bytes, cls: type[T], *, request: bytes, member: str) -> Answ
     sent = dsse.reopen(Message, request)
     try:
         envelope = dsse.decode(raw, max_bytes=MAX_REPLY_BYTES)
-        reply = dsse.open_as(Reply, envelope, REPLY_KIND, sent.receiver)
+        reply = dsse.open_answer(Reply, envelope, REPLY_KIND, sent.receiver)
     except BadSignature as error:
         raise PeerError(member, "reply-signature", "the reply has an invalid signature") from error
     except BadValue as error:
@@ -160,10 +168,11 @@ def open_reply(raw: bytes, cls: type[T], *, request: bytes, member: str) -> Answ
             member, refusal.rule, refusal.text, remedy=refusal.remedy, signed_at=reply.time
         )
     try:
-        return Answered(body=codec.from_json(cls, reply.body, path="body"), time=reply.time)
+        body = codec.from_json(cls, reply.body, path="body", unknown=codec.Unknown.IGNORE)
     except BadValue as error:
         text = f"the reply has an invalid value at {error.path}"
         raise PeerError(member, "reply-body", text) from error
+    return Answered(body=body, time=reply.time)
 
 
 def _bad(rule: str, text: str) -> Refused:

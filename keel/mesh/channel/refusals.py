@@ -4,9 +4,8 @@ The text of a refusal is printed on a terminal, so it must be short printable AS
 """
 
 import re
-from collections.abc import Mapping
 
-from msgspec import Struct, field
+from msgspec import Struct
 
 from keel.formats import codec
 from keel.results.errors import BadValue, KeelError, Refused
@@ -20,16 +19,11 @@ _DEFAULT_REMEDY = (
 
 
 class Refusal(Struct, frozen=True, kw_only=True):
-    """The content of a signed refusal.
-
-    `details` is always empty. The field stays because other members send it, and an unknown field
-    is refused.
-    """
+    """The content of a signed refusal."""
 
     rule: str
     text: str
     remedy: str
-    details: Mapping[str, str] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
         if any(text != _printable(text) for text in (self.text, self.remedy)):

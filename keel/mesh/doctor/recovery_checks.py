@@ -7,8 +7,7 @@ from keel.formats import codec
 from keel.mesh.doctor.findings import SEE_BELOW, Check
 from keel.mesh.etcd.backup import copies
 from keel.mesh.etcd.backup.copies import Copied
-from keel.mesh.membership import announced
-from keel.mesh.membership.members import Member, join_names, words_of
+from keel.mesh.membership.members import Member, join_names
 from keel.mesh.monitoring.deciding.mesh_report import RecoverySummary
 from keel.mesh.monitoring.problems.catalog import finding
 from keel.mesh.monitoring.problems.codes import Code
@@ -74,7 +73,7 @@ def _judge_copy(
 
 def copies_elsewhere(others: Sequence[Member]) -> Check:
     """For a node without destinations. Members announce that they copy, but not when they did."""
-    if names := [one.display for one in others if announced.COPIES.word_in(words_of(one))]:
+    if names := [one.display for one in others if one.facts.copies_snapshots]:
         return Check(
             Topic.COPIES, f"made by {join_names(names)}; run this command there for the age"
         )

@@ -190,4 +190,4 @@ def expired_serials(ledger: Ledger, by: datetime) -> frozenset[certs.Serial]:
 
 
 def _parse(raw: bytes) -> GrantLine:
-    return codec.loads(GrantLine, raw, max_bytes=64 * 1024, strict=False)
+    return codec.loads(GrantLine, raw, max_bytes=64 * 1024, unknown=codec.Unknown.KEEP)

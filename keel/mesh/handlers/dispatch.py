@@ -102,6 +102,9 @@ def receive(
             host.console.say(f"Failed to serve {request}: {error.summary()}")
             host.console.say(f"hint: {error.remedy()}")
         answer = refusals.refusal_of(error)
+    member = node.view.by_key(message.sender)
+    if member is None or not member.facts.reads_new_fields:
+        answer = messages.without_new_fields(answer)
     pair = node.identity.signing
     return status, messages.answer(message, body, answer, pair=pair, now=host.clock.now())
 

@@ -169,7 +169,7 @@ def open_answer(raw: bytes, keys: InviteKeys, *, inviter: SigningKey, request: b
         raise _bad("answer-mac", "the answer does not belong to this invite and request")
     try:
         envelope = dsse.decode(body, max_bytes=MAX_ANSWER_BYTES)
-        answer = dsse.open_as(JoinAnswer, envelope, ANSWER_KIND, inviter)
+        answer = dsse.open_answer(JoinAnswer, envelope, ANSWER_KIND, inviter)
     except BadSignature as error:
         raise _bad("answer-signature", "the answer is not signed by the inviter") from error
     except BadValue as error:

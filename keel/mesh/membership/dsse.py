@@ -142,6 +142,12 @@ def open_as(cls: type[T], envelope: Envelope, kind: str, key: SigningKey) -> T:
     return codec.loads(cls, payload, max_bytes=len(payload))
 
 
+def open_answer(cls: type[T], envelope: Envelope, kind: str, key: SigningKey) -> T:
+    """Like `open_as`, but ignore the fields of a later release."""
+    payload = verified(envelope, kind, key)
+    return codec.loads(cls, payload, max_bytes=len(payload), unknown=codec.Unknown.IGNORE)
+
+
 def reopen(cls: type[T], raw: bytes) -> T:
     """Parse an envelope that was verified before it was stored."""
     payload = decode(raw, max_bytes=len(raw)).payload

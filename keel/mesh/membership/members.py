@@ -94,16 +94,16 @@ class Member(Struct, frozen=True, kw_only=True):
         return self.self_record.lived if self.self_record else 0
 
     @property
+    def facts(self) -> announced.Facts:
+        return announced.parse(self.self_record.versions if self.self_record else ())
+
+    @property
     def site(self) -> str | None:
-        return announced.SITE.value_in(words_of(self))
+        return self.facts.site
 
     @property
     def ipv4_range(self) -> IPv4Network | None:
-        return announced.IPV4_RANGE.value_in(words_of(self))
-
-    def speaks(self, kind: str) -> bool:
-        """Whether the member announces this new kind of message, or this word about its disk."""
-        return f"{kind}.v1" in words_of(self)
+        return self.facts.ipv4_range
 
 
 class RosterWarning(Struct, frozen=True):
@@ -194,24 +194,10 @@ def find(view: View, text: str) -> Member:
     return matches[0]
 
 
-def words_of(member: Member | None) -> tuple[str, ...]:
-    """Return what the member lists in `versions`. A joining member has no self record yet."""
-    return member.self_record.versions if member and member.self_record else ()
-
-
 def quota_of(member: Member) -> int | None:
     """Return the quota in MB with which the member's etcd runs. None without a self record."""
     default = DEFAULT_QUOTA_MB if member.self_record else None
-    return announced.QUOTA.value_in(words_of(member)) or default
-
-
-def stated_quota_of(member: Member) -> int | None:
-    return announced.STATED_QUOTA.value_in(words_of(member))
-
-
-def election_of(member: Member) -> int | None:
-    """Return the election timeout in ms, if the member's spec has one."""
-    return announced.ELECTION.value_in(words_of(member))
+    return member.facts.quota_mb or default
 
 
 def shared_election_ms(members: Iterable[Member]) -> int:
@@ -220,7 +206,7 @@ def shared_election_ms(members: Iterable[Member]) -> int:
     A short timeout is chosen only if the specs of more than half of these members allow it.
     """
     known = (member for member in members if member.capable and member.self_record)
-    values = sorted(election_of(member) or DEFAULT_ELECTION_MS for member in known)
+    values = sorted(member.facts.election_ms or DEFAULT_ELECTION_MS for member in known)
     return values[len(values) // 2] if values else DEFAULT_ELECTION_MS
 
 

@@ -64,13 +64,6 @@ LOG_END = "log-end"  # asks how far a member's raft log goes, before the sender'
 COMMANDS = "commands"  # asks whether a member runs the --run command of a program
 TERMS = "terms"  # asks for the terms of the committed entries in a member's raft log
 
-VERSIONS = tuple(
-    f"{word}.v1" for word in (SOCKETS, "formation", DATA_COPY, LOG_END, TERMS, COMMANDS)
-)
-"""The previous release looks for the first three words, and lacks the other kinds of message."""
-
-# keel.mesh.membership.announced has the words for a member's settings and disks.
-
 _KIB = 1024
 MAX_COUNTER = 2**53 - 1  # the largest integer that every JSON reader keeps exactly
 MAX_ENDPOINTS = 16  # more addresses than a machine usually has; they are tried in turn
@@ -173,6 +166,7 @@ class SelfRecord(Struct, frozen=True, kw_only=True):
     """The record that a member publishes about itself. The one with the highest `counter` is used.
 
     `roots` are the trust roots that the member's operator added. `lived` is the member's disk age.
+    `versions` has the member's facts (keel.mesh.membership.announced).
     `next_wireguard` announces a rotation of the key. No member uses that key as a peer.
     """
 

@@ -8,7 +8,7 @@ Invariants:
   this boot's first record, and its counter is not below that of this boot's last record.
 * (W3) One foreign record proves no second machine: a machine that returns to a snapshot with memory
   finds its own later record. So a machine answers the first foreign record with an ordinary record.
-* A second machine is proven if it answers in turn, or if its record has the word NEW_MACHINE. A
+* A second machine is proven if it answers in turn, or if its record says `is_new_machine`. A
   machine then signs two records that have the same counter. Every member that has both shows the
   warning `clone` (keel.mesh.membership.members).
 * The other machine finds those two records foreign, and answers in the same way. After
@@ -21,7 +21,6 @@ from collections.abc import Sequence
 from datetime import datetime
 
 from keel.mesh.membership import validation
-from keel.mesh.membership.members import words_of
 from keel.mesh.membership.records import SelfRecord
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
@@ -31,7 +30,6 @@ from keel.values.types import RecordHash, SigningKey
 
 QUIET_SECONDS = 300.0
 """Each machine syncs every minute, and reaches the members only about half of the time."""
-NEW_MACHINE = "new-machine.v1"
 """A machine lists this in `versions` while it may be a copy (keel.mesh.node.own_machine)."""
 
 
@@ -86,7 +84,7 @@ def _is_proof_of_twin(host: Host, signed: Signed | None, node: Node) -> bool:
     if signed is None or node.me is None or not has_foreign_record(signed, node):
         return False
     foreign = set(node.me.self_hashes) - set(signed.records)
-    is_new_machine = NEW_MACHINE in words_of(node.me)
+    is_new_machine = node.me.facts.is_new_machine
     return is_new_machine or len(foreign) > 1 or _is_recent(host, signed.foreign_at)
 
 

@@ -13,7 +13,6 @@ Invariants:
 
 from pathlib import Path
 
-from keel.mesh.membership.announced import KEY_FILE
 from keel.mesh.membership.records import RecoveryKey
 from keel.mesh.node import launcher, store
 from keel.mesh.node.store import Node
@@ -61,10 +60,10 @@ def update(host: Host, node: Node) -> None:
                 store.save_optional(host, host.paths.key_file_note, found)
 
 
-def words(host: Host, node: Node) -> tuple[str, ...]:
+def is_noted(host: Host, node: Node) -> bool:
     key = _own_key(node)
     noted = key and _note_about(host, key)
-    return (f"{KEY_FILE}.v1",) if noted and noted.path else ()
+    return bool(noted and noted.path)
 
 
 def _own_key(node: Node) -> RecoveryKey | None:

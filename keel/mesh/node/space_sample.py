@@ -3,9 +3,8 @@
 keel.mesh.monitoring.observing.space takes the samples.
 """
 
-from keel.mesh.membership import announced
-from keel.mesh.membership.announced import LOW_DISK
-from keel.mesh.membership.members import Member, words_of
+from keel.mesh.membership.announced import Facts
+from keel.mesh.membership.members import Member
 from keel.mesh.node import store
 from keel.ports import Host
 from keel.spec.model import DEFAULT_QUOTA_MB
@@ -18,17 +17,14 @@ class Sample(StateRecord, frozen=True, kw_only=True):
     low_disk: bool = False
     replay_mb: int = 0  # the size of the log, if a new member would have to replay all of it
 
+    @property
+    def announced_quota_mb(self) -> int | None:
+        """The default quota needs no word, so that most members sign no record because of it."""
+        return None if self.quota_mb == DEFAULT_QUOTA_MB else self.quota_mb
+
 
 def load(host: Host, me: Member | None) -> Sample:
-    """A boot deletes the file. The announced words then stay, so that no warning comes and goes."""
-    return store.load_optional(host, Sample, host.paths.space_sample) or Sample(
-        quota_mb=announced.QUOTA.value_in(words_of(me)),
-        low_disk=me is not None and me.speaks(LOW_DISK),
-    )
-
-
-def words(sample: Sample) -> tuple[str, ...]:
-    """The default quota needs no word, so that most members sign no record because of it."""
-    is_default = sample.quota_mb in (None, DEFAULT_QUOTA_MB)
-    quota = () if is_default else (f"{announced.QUOTA.prefix}{sample.quota_mb}",)
-    return (*quota, f"{LOW_DISK}.v1") if sample.low_disk else quota
+    """A boot deletes the file. The announced facts then stay, so that no warning comes and goes."""
+    facts = me.facts if me else Facts()
+    found = store.load_optional(host, Sample, host.paths.space_sample)
+    return found or Sample(quota_mb=facts.quota_mb, low_disk=facts.has_low_disk)

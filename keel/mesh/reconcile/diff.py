@@ -79,9 +79,7 @@ class NodeView(Struct, frozen=True, kw_only=True):
     awaits_confirmation: bool = False  # A network change is pending.
     units_outdated: bool = False  # The files in /usr/local are not those of this installation.
     hosts_outdated: bool = False  # keel's block in /etc/hosts does not match the members.
-    words: tuple[str, ...] | None = None
-    """The settings that this node has announced (keel.mesh.membership.announced). None if this node
-    was removed from the mesh."""
+    facts: announced.Facts | None = None  # What this node has announced, unless it was removed.
 
 
 class Difference(Struct, frozen=True):
@@ -183,9 +181,10 @@ def _machine(spec: Spec, view: NodeView) -> Iterator[Difference]:
         yield Difference("bbr", view.bbr.value, spec.network.bbr.value, Action.RAISE)
     yield _channel_address(view)
     yield _alert_channels(spec, view)
-    if view.words is not None:
-        for path, old, new in announced.changed_values(spec, view.words):
-            yield Difference(path, str(old or ABSENT), str(new or ABSENT), Action.ANNOUNCE)
+    if view.facts is not None and not spec.unread:
+        site, wanted_site = view.facts.site or ABSENT, spec.node.site or ABSENT
+        if site != wanted_site:
+            yield Difference("node.site", site, wanted_site, Action.ANNOUNCE)
     if view.hosts_outdated:
         wanted = spec.network.hosts_file
         block = "missing or outdated" if wanted is Switch.ON else Switch.ON.value

@@ -12,7 +12,6 @@ from msgspec import Struct
 
 from keel.mesh.etcd.local import service as local_etcd, status as local_status
 from keel.mesh.etcdstate.state import State
-from keel.mesh.membership.members import words_of
 from keel.mesh.monitoring.deciding.etcd_report import EtcdReport
 from keel.mesh.monitoring.deciding.mesh_report import MeshReport
 from keel.mesh.node import hosts_file, net_settings, self_record, spec_file, store
@@ -99,7 +98,7 @@ def observe(host: Host, spec: Spec, node: Node) -> NodeView:
         in_force=net_settings.load(host),
         awaits_confirmation=store.change_is_pending(host),
         channels_kept=bool(spec.unread) or spec_file.cached_monitor(host) == spec.monitor,
-        words=words_of(node.me) if node.me else None,
+        facts=node.me.facts if node.me else None,
         units_outdated=_are_units_outdated(host, spec),
         hosts_outdated=hosts_file.is_outdated(host, spec, node),
     )

@@ -89,4 +89,7 @@ def test_a_restored_log_learns_the_cluster_and_ends_its_own_attempt():
 
 def test_the_log_reads_back_as_it_was_written():
     log = note_given_up(reserved_for("c"), F1, key("b"))
-    assert codec.loads(BootstrapLog, codec.dumps(log), max_bytes=9999, strict=False) == log
+    assert (
+        codec.loads(BootstrapLog, codec.dumps(log), max_bytes=9999, unknown=codec.Unknown.KEEP)
+        == log
+    )

@@ -7,7 +7,6 @@ import shutil
 from ipaddress import IPv4Address
 
 from keel.mesh.membership.records import SelfRecord
-from keel.mesh.node.clone_watch import NEW_MACHINE
 from keel.values.record_types import fields_of
 from tests.flow.growing import joined
 
@@ -74,5 +73,5 @@ def content_of_roster(world, name):
 def _content(body):
     if not isinstance(body, SelfRecord):
         return body
-    versions = [word for word in body.versions if word != NEW_MACHINE]
+    versions = [word for word in body.versions if word != "new-machine.v1"]
     return fields_of(body) | {"counter": None, "time": None, "versions": versions}

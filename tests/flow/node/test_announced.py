@@ -2,8 +2,6 @@
 
 import pytest
 
-from keel.mesh.membership import announced
-from keel.mesh.membership.members import words_of
 from tests.flow.arranged import arranged, given
 from tests.flow.commands import typed
 from tests.flow.world import World
@@ -30,8 +28,7 @@ def world(scratch):
 
 def heard(world):
     world.timers()
-    words = words_of(world.member("b", "a"))
-    return [setting.word_in(words) for setting in announced.SETTINGS]
+    return [word for word in world.member("b", "a").self_record.versions if word in WORDS]
 
 
 def test_every_setting_of_the_table_is_announced_without_its_secrets(world):
@@ -51,7 +48,7 @@ def test_a_typo_elsewhere_in_the_spec_withdraws_nothing(world, has_cache):
 def test_a_valid_spec_withdraws_what_it_lacks(world):
     world.host("a").paths.spec.write_text("installation: {mode: cloud_advanced}\n")
     assert typed(world, "a", "spec apply")[0] == 0
-    assert heard(world) == [None] * len(WORDS)
+    assert heard(world) == []
 
 
 def test_a_range_that_is_undone_is_announced_despite_a_typo(world):

@@ -250,7 +250,7 @@ def test_a_moved_member_accepts_commands_after_five_minutes(tmp_path):
     for _ in range(6):
         world.timers("a", "b")
         assert "clone" not in codes(world)
-    assert not world.member("a", "b").speaks("new-machine")
+    assert not world.member("a", "b").facts.is_new_machine
     reboot(world, "b")
     assert leave(world, "b") is None
     assert members(world) == ["a"]

@@ -5,8 +5,6 @@ from ipaddress import IPv4Network
 import pytest
 
 from keel.mesh.etcdstate import Stage, files
-from keel.mesh.membership import announced
-from keel.mesh.membership.members import words_of
 from keel.ports.links import Link
 from tests.cli.typed import Typed
 from tests.flow.arranged import given
@@ -46,7 +44,7 @@ def test_the_settings_are_copied_applied_and_announced_and_the_comments_stay(wor
     assert "restart etcd" in said(world, "b")
     assert typed(world, "b", "diff")[0] == 0
     world.settle()
-    assert announced.ALERTS.word_in(words_of(world.member("c", "b")))
+    assert world.member("c", "b").facts.sends_alerts
     assert run(world, "b", "spec copy a").startswith("Nothing to do")
 
 

@@ -298,7 +298,7 @@ def _ask_for_logs(state: State, witness: Witness, verdicts: Verdicts) -> Verdict
         from_log = replace(witness, index=own.commit)
         found = {one.address: _ask_etcd(host, one.address, from_log) for one in responding}
     asked = (one for one in responding if found.get(one.address) is not Verdict.DIFFERS)
-    requests = {member: Ask() for member in asked if member.speaks(TERMS)}
+    requests = dict.fromkeys(asked, Ask())
     replies = rpc.call_all(host, node, requests, TERMS, TermsAnswer, timeout_seconds=TERMS_SECONDS)
     for member, reply in replies.items():
         verdict = Verdict.OPEN if isinstance(reply, KeelError) else policy.of_terms(own, reply.body)

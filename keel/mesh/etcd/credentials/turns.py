@@ -126,7 +126,7 @@ def ask(
 ) -> dict[Member, CommandsAnswer]:
     """Return the answers of these members, which may include this node."""
     members = list(members)
-    others = [one for one in members if one.key != node.key and one.speaks(COMMANDS)]
+    others = [one for one in members if one.key != node.key and one.self_record]
     answers = rpc.poll(
         host, node, others, Ask(), COMMANDS, CommandsAnswer, timeout_seconds=timeout_seconds
     )
@@ -145,7 +145,7 @@ def request(host: Host, node: Node, due: Sequence[str]) -> str | Waiting:
     was_silent = {} if has_paused else before.silent_since
     turn = replace(before, stage=Stage.ASKING, since=now)
     save(host, turn)
-    members = [member for member in store.others(node) if member.speaks(COMMANDS)]
+    members = [member for member in store.others(node) if member.self_record]
     answers = ask(host, node, members)
     silent = {one.key: was_silent.get(one.key, now) for one in members if one not in answers}
     turn = replace(turn, silent_since=silent)

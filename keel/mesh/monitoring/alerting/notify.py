@@ -29,7 +29,6 @@ from msgspec import Struct
 from keel.formats import codec
 from keel.mesh.etcdstate import Failures
 from keel.mesh.etcdstate.state import State
-from keel.mesh.membership.announced import LOW_DISK
 from keel.mesh.monitoring.alerting import alert_state, blackout, chat_text, metrics
 from keel.mesh.monitoring.alerting.alert_records import JOURNAL, Alerts, Event
 from keel.mesh.monitoring.alerting.alert_watch import (
@@ -219,7 +218,7 @@ def _unmeasured(mesh: MeshReport, etcd: EtcdReport) -> Iterator[tuple[Code, str]
     if etcd.refused_clients is None:
         yield from ((Code.CLIENT_REFUSED, member.display) for member in mesh.node.view.members)
     for report in mesh.members:
-        if report.member.speaks(LOW_DISK):
+        if report.member.facts.has_low_disk:
             yield Code.DISK_LOW, report.member.display
 
 

@@ -5,7 +5,6 @@ keel.mesh.monitoring.observing.slow_disk and keel.mesh.monitoring.observing.spac
 
 from collections.abc import Iterator
 
-from keel.mesh.membership.announced import LOW_DISK, SLOW_DISK
 from keel.mesh.membership.members import View
 from keel.mesh.monitoring.deciding.etcd_report import EtcdReport
 from keel.mesh.monitoring.deciding.liveness import Liveness
@@ -21,7 +20,7 @@ OWN_DISK = "own-disk"  # A value of `Problem.reason`.
 def low_elsewhere(mesh: MeshReport) -> Iterator[Problem]:
     """A member that is down has a warning already."""
     for report in mesh.members:
-        if report.member.speaks(LOW_DISK) and report.state in (Liveness.UP, Liveness.SUSPECT):
+        if report.member.facts.has_low_disk and report.state in (Liveness.UP, Liveness.SUSPECT):
             paths = "/var/lib/keel" + (" /var/lib/keel-etcd" if report.member.capable else "")
             yield warn(Code.DISK_LOW, subject=report.member.display, detail=paths)
 
@@ -31,7 +30,7 @@ def warnings(view: View, etcd: EtcdReport) -> Iterator[Problem]:
     if not etcd.known.leader:
         return
     voters = [member for member in view.members if member.key in etcd.serving_voters]
-    slow = [voter for voter in voters if voter.speaks(SLOW_DISK)]
+    slow = [voter for voter in voters if voter.facts.has_slow_disk]
     fast = [voter.display for voter in voters if voter not in slow]
     for voter in slow:
         name = voter.display

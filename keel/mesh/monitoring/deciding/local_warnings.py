@@ -5,12 +5,12 @@ Invariants:
   two states would resolve its own alert, or never raise one.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from datetime import datetime, timedelta
 
 from keel.formats import codec
 from keel.mesh.membership import announced
-from keel.mesh.membership.members import join_names, words_of
+from keel.mesh.membership.members import join_names
 from keel.mesh.membership.records import SelfRecord
 from keel.mesh.monitoring.deciding import ipv4_warnings
 from keel.mesh.monitoring.deciding.check_results import CheckResult, CheckState, failing
@@ -29,7 +29,11 @@ RECOVERY_GRACE = timedelta(minutes=10)
 """After a change, the etcd timers need up to five minutes each to publish and to fetch a file."""
 DUTY_REMEMBERED = timedelta(days=30)
 """After this time, keel assumes that the operator wants no copies or no alerts."""
-DUTIES = {announced.COPIES: Code.COPIES_ENDED, announced.ALERTS: Code.ALERTS_ENDED}
+Duty = Callable[[announced.Facts], bool]
+DUTIES: Mapping[Code, Duty] = {
+    Code.COPIES_ENDED: lambda facts: facts.copies_snapshots,
+    Code.ALERTS_ENDED: lambda facts: facts.sends_alerts,
+}
 
 
 def warnings(spec: Spec, mesh: MeshReport) -> Iterator[Problem]:
@@ -137,18 +141,18 @@ def _recovery_warnings(node: Node, local: LocalReport) -> Iterator[Problem]:
     gap, now = local.recovery_gap, local.time
     if gap and (gap.is_root_uncopied or now - gap.last_change > RECOVERY_GRACE):
         yield warn(Code.RECOVERY_OUTDATED, detail=gap.why, remedy=gap.remedy)
-    for duty, code in DUTIES.items():
+    for code, duty in DUTIES.items():
         if former := _ended_with(node, duty, now):
             yield warn(code, detail=join_names(former))
 
 
-def _ended_with(node: Node, duty: announced.Duty, now: datetime) -> list[str]:
+def _ended_with(node: Node, has_duty: Duty, now: datetime) -> list[str]:
     """Return the recently removed members that had this duty, unless a member still has it."""
-    if any(duty.word_in(words_of(member)) for member in node.view.members):
+    if any(has_duty(member.facts) for member in node.view.members):
         return []
     return [
         node.name_of(record.ed25519)
         for record in node.roster.bodies(SelfRecord)
-        if duty.word_in(record.versions)
+        if has_duty(announced.parse(record.versions))
         and was_removed_after(node, record.ed25519, now - DUTY_REMEMBERED)
     ]

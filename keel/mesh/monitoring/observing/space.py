@@ -33,7 +33,7 @@ def sample(host: Host, node: Node) -> bool:
     )
     if new != last:
         store.save_optional(host, host.paths.space_sample, new)
-    return space_sample.words(new) != space_sample.words(last)
+    return (new.announced_quota_mb, new.low_disk) != (last.announced_quota_mb, last.low_disk)
 
 
 def own_quota(host: Host, node: Node) -> int | None:

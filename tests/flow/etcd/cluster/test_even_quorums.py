@@ -13,7 +13,6 @@ from keel.mesh.etcd.local import data_hash
 from keel.mesh.etcd.signer import catch_up
 from keel.mesh.etcdmsg.clustermessages import LogAnswer
 from keel.mesh.etcdstate.state import State
-from keel.mesh.membership.announced import SLOW_DISK
 from keel.mesh.membership.majority import is_majority
 from keel.mesh.monitoring.deciding import disk_warnings, etcd_warnings
 from keel.mesh.monitoring.deciding.etcd_report import Role
@@ -157,7 +156,7 @@ def test_the_fault_tolerance_and_the_loss_of_a_site(world, seen, voters, count, 
 @each_count
 def test_slow_disks_delay_the_writes_unless_a_quorum_is_fast(world, seen, voters, count, is_quorum):
     slow = [
-        replace(one, self_record=replace(one.self_record, versions=(f"{SLOW_DISK}.v1",)))
+        replace(one, self_record=replace(one.self_record, versions=("slow-disk.v1",)))
         for one in members(world, voters)[count:]
     ]
     view = replace(seen.node.view, members=(*members(world, count), *slow))
