@@ -14,7 +14,7 @@ from functools import partial
 from pathlib import Path
 
 import tests.conftest  # noqa: F401  # Puts the nodes' disks in memory.
-from tests.simulation import choice, fault_choice, play, speed
+from tests.simulation import choice, fault_choice, mechanisms, play, speed
 from tests.simulation.fault import Fault, Unexpected
 
 MAX_CPU_SECONDS = 300
@@ -32,7 +32,12 @@ def main():
     parser.add_argument("--no-shorten", action="store_true", help="do not shorten failed sequences")
     parser.add_argument("--verbose", action="store_true", help="print every command and warning")
     parser.add_argument("--processes", type=int, default=os.cpu_count(), metavar="NUMBER")
+    parser.add_argument(
+        "--without", choices=mechanisms.STUBS, metavar="NAME", help="stub this safety mechanism"
+    )
     options = parser.parse_args()
+    if options.without:
+        mechanisms.STUBS[options.without].install()
     jobs = [job for text in options.jobs for job in _jobs(text)]
     speed.install()
     starts = {replace(play.Start.parse(_sequence(job)[0]), seed=0) for job in jobs}

@@ -6,7 +6,7 @@ from itertools import chain
 from tests.simulation.fault_choice import FaultChoice
 from tests.simulation.writes import SETTINGS
 
-STARTS = ("3 key",) * 8 + ("4 key", "4 key", "4 key", "5 key", "2 key")
+STARTS = ("3 key past",) * 6 + ("3 key", "3 key", "4 key", "4 key", "4 key", "5 key", "2 key")
 RELAY_STARTS = ("3 key relay", "4 key relay", "3 key relay", "5 key relay", "4 key relay")
 RELAY_EVERY = 6
 """Every sixth seed has only one public member."""
@@ -64,6 +64,7 @@ ON_ANY_MEMBER = (
     (0.5, "mesh etcd renew"),
     (1, "mesh etcd recover"),
     (0.5, "mesh etcd signer replace --from {export} --passphrase-file {passphrase}"),
+    (0.5, "mesh etcd signer replace --from {key}"),
     (0.3, "mesh etcd signer replace"),
 )
 ON_THE_SIGNER = (

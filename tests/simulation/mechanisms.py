@@ -1,4 +1,4 @@
-"""Shows that a stored sequence fails without each safety mechanism of the code for diverged data.
+"""Shows that a stored sequence fails without each safety mechanism for restored or diverged data.
 
     python -m tests.simulation.mechanisms [NAME...]
 
@@ -19,7 +19,7 @@ import tests.conftest  # noqa: F401  # Puts the nodes' disks in memory.
 from keel.mesh.etcd.backup import held_copy
 from keel.mesh.etcd.cluster import divergence, divergence_policy as policy, replacement_checks
 from keel.mesh.etcd.cluster.divergence_policy import Verdict
-from keel.mesh.etcd.local import data_hash, database_link, fork_check
+from keel.mesh.etcd.local import data_hash, database_link, fence_policy, fork_check
 from keel.mesh.etcd.local.leader_watch import LeaderWatch
 from keel.results.outcome import nothing
 from tests.simulation import play, speed
@@ -33,6 +33,10 @@ class Stub:
     function: str
     replacement: Callable
     sequence: str
+
+    def install(self):
+        assert callable(getattr(self.owner, self.function))
+        setattr(self.owner, self.function, self.replacement)
 
 
 def returns(value):
@@ -68,6 +72,7 @@ def _ignore_a_voter_that_has_it(data, etcd, real=fork_check._ask):
 _NONE, _SKIP = returns(None), returns(nothing(divergence.NOT_DUE))
 _OF = "diverged-member-"
 STUBS = {
+    "fence": Stub(fence_policy, "inside", _NONE, "two-voters-go-back-to-a-smaller-cluster"),
     # What keeps the data
     "snapshot-without-leader": Stub(held_copy, "take", _NONE, f"{_OF}applies-later-writes"),
     "watch-of-the-leader": Stub(LeaderWatch, "check", _NONE, f"{_OF}has-no-time-for-a-timer"),
@@ -134,9 +139,7 @@ def _sequence(name):
 
 def _fails(name):
     """A traceback does not count, because the stub may have caused it."""
-    stub = STUBS[name]
-    assert callable(getattr(stub.owner, stub.function))
-    setattr(stub.owner, stub.function, stub.replacement)
+    STUBS[name].install()
     fault = play.play(*_sequence(name), is_strict=True).fault
     print(f"{name}: {fault.kind if fault else 'THE SEQUENCE STILL PASSES'}", flush=True)
     return fault is not None and "traceback" not in fault.kind and "bug" not in fault.kind

@@ -29,15 +29,16 @@ class Start:
     size: int
     has_key: bool
     has_relay: bool
+    has_past: bool
     seed: int
 
     @classmethod
     def parse(cls, line):
         _, size, *words, seed = line.split()
-        return cls(int(size), "key" in words, "relay" in words, int(seed))
+        return cls(int(size), "key" in words, "relay" in words, "past" in words, int(seed))
 
     def world(self, scratch):
-        return _first_mesh(scratch, self.size, self.has_key, self.has_relay)
+        return _first_mesh(scratch, self.size, self.has_key, self.has_relay, self.has_past)
 
 
 @dataclass
@@ -51,7 +52,7 @@ class Outcome:
 
 
 @arranged
-def _first_mesh(scratch, size, has_key, has_relay):
+def _first_mesh(scratch, size, has_key, has_relay, has_past):
     if has_relay:
         world = _mesh_with_relay(scratch, "abcde"[:size], has_key)
     elif size in CLUSTERS:
@@ -59,6 +60,8 @@ def _first_mesh(scratch, size, has_key, has_relay):
     else:
         world = World(scratch)
         world.mesh("abcde"[:size], has_key=has_key)
+    if has_past:
+        growing.rejoin_as_learner(world, "c")
     world.timers(*growing.joined(world), seconds=7.0)
     return world
 

@@ -3,7 +3,8 @@
 A sequence has one step on each line, and begins with `start`. Comments begin with #.
 
     start 3 key 17    a mesh of 1 to 5 members, with `key` or `no-key` for recovery, and a seed.
-                      With `relay` before the seed, all members but a are behind NAT
+                      With `relay` before the seed, all members but a are behind NAT.
+                      With `past`, c has lost its data once, and has joined as a learner
     b# mesh LINE      type `keel mesh LINE` on b; vault.py describes placeholders such as {key}
     join              join a new machine with the oldest token that has not been used
     join --no-etcd    the same, for a member that runs no etcd. Any other option of `join` works too
