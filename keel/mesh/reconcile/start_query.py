@@ -24,6 +24,7 @@ from itertools import cycle
 from keel.mesh.channel import broadcast, rpc, silence
 from keel.mesh.channel.messages import Answered
 from keel.mesh.etcd.cluster import reset_record
+from keel.mesh.etcd.local import fence
 from keel.mesh.etcd.local.start_guard import PeerReport
 from keel.mesh.etcdmsg import PROBE, PROBE_SECONDS, Probe, ProbeAnswer
 from keel.mesh.etcdstate import Stage
@@ -48,6 +49,7 @@ Replies = Mapping[Member, Answered[ProbeAnswer] | KeelError]
 
 def ask_members(host: Host, *, patient: bool = True) -> PeerReport:
     """This is the start guard's `PeerChecks.report`."""
+    fence.suspend(host)
     was_away = catch_up.is_behind(host)
     replies = _ask_until_answered(host, was_away=was_away, patient=patient)
     if was_away and not catch_up.is_behind(host):
@@ -64,7 +66,9 @@ def ask_members(host: Host, *, patient: bool = True) -> PeerReport:
         if one.capable
         and (catch_up.is_catching_up(reply) or (one in answers and not answers[one].etcd))
     ]
-    silent_peers.refuse_connections(host, state.node.address, silent, not_serving)
+    has_replied = any(one.capable for one in broadcast.answered(replies))
+    if has_replied:  # Otherwise the guard must still ask the silent members' peer ports.
+        silent_peers.refuse_connections(host, state.node.address, silent, not_serving)
     with_leader = [member for member, answer in answers.items() if answer.sees_leader]
     with_leader.sort(key=lambda member: not _leads(answers[member]))  # Its answer often suffices.
     running = [member for member, answer in answers.items() if answer.etcd is not None]
@@ -72,7 +76,6 @@ def ask_members(host: Host, *, patient: bool = True) -> PeerReport:
     unknown = [one for one in failed if not _timed_out(replies[one])]
     may_serve = tuple(one.address for one in dict.fromkeys((*with_leader, *unknown, *running)))
     capable = [one for one in store.others(state.node) if one.capable]
-    has_replied = any(one.capable for one in broadcast.answered(replies))
     records = [answer.newest_of_you or b"" for answer in answers.values()]
     return PeerReport(
         remembered_age=_keep_proof(state, records) if answers else 0,

@@ -1,7 +1,7 @@
 """Keeps the fence around this node's etcd, from each start until that etcd serves.
 
-keel.mesh.etcd.local.fence_policy has the rule. The start guard calls `before_start`. Then the
-channel calls `refresh` and `lift`, and so does the tend, in case the channel is broken.
+keel.mesh.etcd.local.fence_policy has the rule. The start guard calls `suspend` and `before_start`.
+Then the channel calls `refresh` and `lift`, and so does the tend, in case the channel is broken.
 
 Invariants:
 * The fence stands before etcd starts. If nftables fails, the start fails.
@@ -9,8 +9,8 @@ Invariants:
   etcd gets no fence until its next start. So a member that returns with the data of a lost history
   cannot separate the voters that keep running.
 * The witnesses count across restarts of etcd and of the channel, until the next boot.
-* fence.json and the table change together, under one lock. A result that was collected for one
-  start never changes the fence of a later start.
+* fence.json and the table change only under one lock. A result that was collected for one start
+  never changes the fence of a later start.
 * A full /run prevents no start. An empty file then stands for a fence that does not move, but
   still goes when etcd serves.
 """
@@ -22,6 +22,7 @@ from keel.mesh.etcd.local import fence_policy, log_reports, status as local_stat
 from keel.mesh.etcd.local.fence_policy import Entry, Known, Log
 from keel.mesh.node import store
 from keel.mesh.wireguard import peer_fence
+from keel.places.unit_names import ETCD_UNIT
 from keel.ports import Host
 from keel.ports.local_etcd import DataProgress
 from keel.results.errors import DiskTrouble, EtcdError
@@ -47,6 +48,14 @@ def load(host: Host) -> Fence | None:
     return store.load_optional(host, Fence, host.paths.fence)
 
 
+def suspend(host: Host) -> None:
+    """Open the peer port of a stopped etcd for the guard's queries. The witnesses stay."""
+    if (fence := load(host)) and fence.inside:
+        with peer_fence.locked(host):
+            if not host.units.state(ETCD_UNIT).main_pid:
+                peer_fence.delete_table(host)
+
+
 def before_start(host: Host, data: DataProgress | None, logs: Mapping[SigningKey, Log]) -> None:
     """Replace the fence of the previous start. `logs` are those of the responding members."""
     with peer_fence.locked(host):
@@ -69,11 +78,18 @@ def refresh(host: Host) -> None:
     own = log_reports.ask_worker(host)
     if own.member_id != fence.member_id:
         return
+
+    def learn(logs: Mapping[SigningKey, Log]) -> None:
+        with peer_fence.locked(host):
+            if (current := load(host)) and current.start == fence.start:
+                _update(host, replace(current, own=log_reports.as_log(own)), logs)
+
     capable = [member for member in store.others(store.require(host)) if member.capable]
-    logs, _ = log_reports.collect(host, own, fence.cluster_id, capable)
-    with peer_fence.locked(host):
-        if (current := load(host)) and current.start == fence.start:
-            _update(host, replace(current, own=log_reports.as_log(own)), logs)
+    logs, _ = log_reports.ask_channels(host, own, capable)
+    learn(logs)  # A dead member costs a second timeout below.
+    # A channel that hangs fills its backlog, and then looks like a dead machine.
+    if failed := [member for member in capable if member.key not in logs]:
+        learn(log_reports.ask_etcds(host, fence.cluster_id, failed))
 
 
 def note_end(host: Host, member: SigningKey, end: Entry) -> None:

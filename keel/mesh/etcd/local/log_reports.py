@@ -12,7 +12,7 @@ Invariants:
 """
 
 from collections.abc import Collection
-from functools import partial
+from contextlib import suppress
 
 from msgspec import Struct
 
@@ -27,6 +27,7 @@ from keel.mesh.membership.records import LOG_END
 from keel.mesh.node import store
 from keel.places.unit_names import ETCD_UNIT
 from keel.ports import Host, attempts
+from keel.ports.etcd import EtcdStatus
 from keel.ports.local_etcd import DataProgress
 from keel.ports.parallel import in_parallel
 from keel.results import rule_names
@@ -90,18 +91,20 @@ def collect_before_start(
     host: Host, data: DataProgress, responding: Collection[Member], hanging: Collection[Member]
 ) -> dict[SigningKey, Log]:
     """Return the logs of the members that run (R1). A channel that hangs is not asked again."""
-    logs = _ask_etcds(host, data.cluster_id, hanging)
+    logs = ask_etcds(host, data.cluster_id, hanging)
     for _ in attempts(host.clock, ASK_SECONDS, pause=1.0):
-        found, responding = collect(host, as_report(data), data.cluster_id, responding)
-        logs |= found
+        found, slow = ask_channels(host, as_report(data), responding)
+        failed = [member for member in responding if member.key not in found]
+        logs |= found | ask_etcds(host, data.cluster_id, failed)
+        responding = [member for member in slow if member.key not in logs]
         if not responding:
             break
         host.console.waiting(f"Waiting for the log of {list_names(responding)}")
     return logs
 
 
-def collect(
-    host: Host, own: LogReport, cluster_id: int, members: Collection[Member]
+def ask_channels(
+    host: Host, own: LogReport, members: Collection[Member]
 ) -> tuple[dict[SigningKey, Log], list[Member]]:
     """Return the logs of the members that respond, and the members that may respond later."""
     request = AskLogEnd(member_id=own.member_id, end=own.end or 0, end_term=own.end_term)
@@ -111,13 +114,7 @@ def collect(
         member.key: as_log(report) if _is_of_one_cluster(report, own) else Log()
         for member, report in rpc.bodies(replies).items()
     }
-    failed = [one for one in members if one.key not in logs and not _is_dead(replies[one])]
-    logs |= _ask_etcds(host, cluster_id, failed)
-    return logs, [one for one in members if one.key not in logs and _is_slow(replies[one])]
-
-
-def _is_dead(reply: object) -> bool:
-    return isinstance(reply, PeerError) and reply.shut
+    return logs, [member for member in members if _is_slow(replies[member])]
 
 
 def _is_slow(reply: object) -> bool:
@@ -134,6 +131,8 @@ def _is_of_one_cluster(one: LogReport, other: LogReport) -> bool:
 
 def as_log(report: LogReport) -> Log:
     told = report.witness
+    if told and set(told.voters).isdisjoint(report.voters):
+        told = None  # The previous release remembers its witness across a reset.
     return Log(
         end=Entry(index=UNLIMITED if report.end is None else report.end, term=report.end_term),
         committed=_committed(report),
@@ -146,16 +145,22 @@ def _committed(report: LogReport | Witness) -> Entry:
     return Entry(index=report.commit, term=report.applied_term or None)
 
 
-def _ask_etcds(host: Host, cluster_id: int, members: Collection[Member]) -> dict[SigningKey, Log]:
-    logs = in_parallel(partial(_ask_etcd, host, cluster_id), members)
-    return {member.key: log for member, log in logs.items() if log}
+def statuses(host: Host, members: Collection[Member]) -> dict[Member, EtcdStatus]:
+    """Return the status of each etcd that responds. This needs no channel."""
 
-
-def _ask_etcd(host: Host, cluster_id: int, member: Member) -> Log | None:
-    try:
-        status = host.etcd_at(member.address).status(timeout_seconds=PROBE_SECONDS)
-    except EtcdError:
+    def ask(member: Member) -> EtcdStatus | None:
+        with suppress(EtcdError):
+            return host.etcd_at(member.address).status(timeout_seconds=PROBE_SECONDS)
         return None
+
+    return {member: status for member, status in in_parallel(ask, members).items() if status}
+
+
+def ask_etcds(host: Host, cluster_id: int, members: Collection[Member]) -> dict[SigningKey, Log]:
+    return {one.key: _log_of(etcd, cluster_id) for one, etcd in statuses(host, members).items()}
+
+
+def _log_of(status: EtcdStatus, cluster_id: int) -> Log:
     if status.cluster_id != cluster_id:
         return Log()
     committed = Entry(index=status.raft_index)
@@ -170,7 +175,8 @@ def ask_worker(host: Host) -> LogReport:
 
 
 def report_from_disk(host: Host) -> LogReport:
-    """The worker's part."""
+    """The worker's part. A disk that is not mounted is an error, which withdraws no entry."""
+    host.files.require_mounted(host.paths.etcd_data.parent)
     data, unit = host.overlay.data_progress(), host.units.state(ETCD_UNIT)
     verdict = start_verdict.load(host, unit)
     if data is None or (verdict and verdict.rule == rule_names.START_DIVERGED):

@@ -6,14 +6,10 @@ again. No API shows what a leader remembers, so only that exit reveals the resto
 """
 
 from collections.abc import Collection
-from functools import partial
 
-from keel.mesh.etcd.local import failure
-from keel.mesh.etcdmsg import PROBE_SECONDS
+from keel.mesh.etcd.local import failure, log_reports
 from keel.mesh.membership.members import Member
 from keel.ports import Host, UnitState
-from keel.ports.etcd import EtcdStatus
-from keel.ports.parallel import in_parallel
 from keel.results.errors import EtcdError
 
 
@@ -21,8 +17,8 @@ def move_if_needed(host: Host, unit: UnitState, running: Collection[Member]) -> 
     """For the start guard. A leader without another serving voter steps down by itself."""
     if not failure.has_gone_back(host, unit):
         return
-    statuses = in_parallel(partial(_status, host), running)
-    serving = {member: etcd for member, etcd in statuses.items() if etcd and etcd.leader}
+    statuses = log_reports.statuses(host, running)
+    serving = {member: etcd for member, etcd in statuses.items() if etcd.leader}
     leaders = [member for member, etcd in serving.items() if etcd.leader == etcd.member_id]
     voters = [member for member, etcd in serving.items() if not (etcd.learner or member in leaders)]
     if not (leaders and voters):
@@ -33,10 +29,3 @@ def move_if_needed(host: Host, unit: UnitState, running: Collection[Member]) -> 
         host.etcd_at(leaders[0].address).move_leader(serving[successor].member_id)
     except EtcdError as error:  # etcd exits again, and the next start repeats the transfer.
         host.console.say(f"Failed to transfer the leadership: {error.summary()}")
-
-
-def _status(host: Host, member: Member) -> EtcdStatus | None:
-    try:
-        return host.etcd_at(member.address).status(timeout_seconds=PROBE_SECONDS)
-    except EtcdError:
-        return None

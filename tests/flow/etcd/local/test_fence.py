@@ -2,15 +2,18 @@
 
 import errno
 import json
+import re
 import shutil
 from functools import partial
+from ipaddress import IPv6Address
 
 import pytest
 
 from keel.mesh.channel import rpc
 from keel.mesh.etcd.errors import GrpcCode
-from keel.mesh.etcd.local import fence, log_reports
-from keel.mesh.etcd.local.log_reports import AskLogEnd, LogReport
+from keel.mesh.etcd.local import fence, fence_policy, log_reports
+from keel.mesh.etcd.local.log_reports import AskLogEnd, LogReport, Witness
+from keel.mesh.etcdmsg import PROBE_SECONDS
 from keel.mesh.handlers.log_end import TURN_SECONDS
 from keel.mesh.membership.records import LOG_END
 from keel.ports import Completed
@@ -127,6 +130,32 @@ def test_a_member_that_was_silent_is_let_in(three):
     assert (inside(three, "c"), serving(three)) == ("ab", "bc")
 
 
+def test_a_dead_member_delays_the_move_of_the_fence_by_one_timeout(three):
+    lag_c(three)
+    three.net.cut("b", "c")
+    for name in "bc":
+        three.net.nodes[name].units.start(UNIT)
+    three.net.heal()
+    three.net.nodes["a"].power_off()
+    seen = []
+    three.net.clock.after(PROBE_SECONDS + 1, lambda: seen.append(inside(three, "c")))
+    fence.refresh(three.host("c"))
+    three.net.clock.sleep(2)
+    assert seen == ["ab"]
+
+
+def test_a_leader_whose_channel_accepts_no_connection_is_let_in(three):
+    """A channel that hangs fills its backlog, and then looks like a dead machine."""
+    three.etcd.lead("a")
+    three.net.nodes["c"].units.stop(UNIT)
+    three.host("a").etcd_at(LOCALHOST).put(b"app/key", b"acknowledged")
+    three.net.shut.add("a")
+    three.net.nodes["c"].units.start(UNIT)
+    assert inside(three, "c") == "b"
+    three.keep_fence("c")
+    assert serving(three) == "abc"
+
+
 def test_a_member_with_a_broken_channel_is_let_in_when_it_asks(three):
     lag_c(three)
     three.net.closed.add("b")
@@ -237,6 +266,25 @@ def test_a_witness_that_has_lost_its_data_holds_nobody_back(gone_back):
     assert serving(gone_back) == "bc"
 
 
+def test_a_witness_whose_disk_is_not_mounted_still_counts(gone_back):
+    boot_both(gone_back)
+    directory = gone_back.host("a").paths.etcd_data.parent
+    directory.rename(directory.with_name("unmounted"))
+    directory.symlink_to("mounted")
+    for name in "bc":
+        gone_back.keep_fence(name)
+    assert (inside(gone_back, "b"), inside(gone_back, "c"), serving(gone_back)) == ("a", "a", "")
+
+
+@pytest.mark.parametrize(("voters", "lacked"), [((1, 2, 3), {"a"}), ((7, 8, 9), set())])
+def test_a_witness_from_before_a_reset_is_not_passed_on(voters, lacked):
+    """The previous release remembers its witness across a reset, which changes every ID."""
+    told = Witness(key="a", commit=900, applied=900, applied_term=5, voters=voters)
+    log = log_reports.as_log(LogReport(member_id=2, commit=9, end=9, voters=(1, 2), witness=told))
+    known = fence_policy.learn(fence_policy.Known(), {"b": log}, "ab")
+    assert fence_policy.missing(log, known).keys() == lacked
+
+
 @pytest.mark.lives
 def test_a_dead_witness_is_replaced(gone_back):
     boot_both(gone_back)
@@ -260,19 +308,74 @@ def test_the_status_names_the_witness(gone_back):
     assert "lacks writes of a" in json.dumps(warned(gone_back, "b"))
 
 
+def break_channel(world, name, fault):
+    if fault == "hangs":
+        world.net.lose("request", target=name, count=10**6)
+    else:
+        {"is closed": world.net.closed, "accepts nothing": world.net.shut}[fault].add(name)
+
+
 @pytest.mark.parametrize("fault", ["hangs", "is closed"])
 def test_a_broken_channel_beside_a_running_etcd_delays_nobody(three, fault):
     three.net.nodes["b"].units.stop(UNIT)
     three.host("a").etcd_at(LOCALHOST).put(b"app/key", b"acknowledged")
     three.net.nodes["c"].power_off()
-    if fault == "hangs":
-        three.net.lose("request", target="a", count=10**6)
-    else:
-        three.net.closed.add("a")
+    break_channel(three, "a", fault)
     before = three.net.clock.monotonic()
     three.net.nodes["b"].units.start(UNIT)
     assert three.net.clock.monotonic() - before == 8  # the wait for the dead c
     assert (inside(three, "b"), serving(three)) == ("a", "ab")
+
+
+class BehindOwnRules(FakeGateway):
+    """The caller's rules for the peer port also apply to keel's own requests."""
+
+    def had_leader(self, **options):
+        self._pass_rules()
+        return super().had_leader(**options)
+
+    def peer_port_members(self, **options):
+        self._pass_rules()
+        return super().peer_port_members(**options)
+
+    def _pass_rules(self):
+        loaded = b"".join(call.stdin or b"" for call in self._caller.proc.calls).decode()
+        listed = re.findall(r"set silent \{\n.*elements = \{ (.*) \}", loaded)
+        silent = map(IPv6Address, listed[-1].split(", ")) if listed else ()
+        allowed = self._caller.fence
+        if self._address in silent or (allowed and self._address not in allowed):
+            raise EtcdError(GrpcCode.UNAVAILABLE, "connection refused")
+
+
+def apply_own_rules(world, name):
+    node = world.net.nodes[name]
+    node.proc.calls.clear()
+    node.etcd_at = partial(BehindOwnRules, world.etcd, node)
+
+
+def test_the_fence_of_the_last_start_does_not_block_the_guard(three):
+    lag_c(three)
+    three.net.cut("b", "c")
+    for name in "bc":
+        three.net.nodes[name].units.start(UNIT)
+    three.net.heal()
+    three.net.nodes["a"].power_off()
+    break_channel(three, "b", "is closed")
+    apply_own_rules(three, "c")
+    three.net.nodes["c"].units.restart(UNIT)
+    assert (three.refused, inside(three, "c")) == ([], "")
+    three.tend("b")
+    assert serving(three) == "bc"
+
+
+@pytest.mark.parametrize("fault", ["hangs", "accepts nothing"])
+def test_the_refusal_of_silent_members_does_not_block_the_guard(three, fault):
+    three.net.nodes["b"].units.stop(UNIT)
+    three.net.nodes["c"].power_off()
+    break_channel(three, "a", fault)
+    apply_own_rules(three, "b")
+    three.net.nodes["b"].units.start(UNIT)
+    assert serving(three) == "ab"
 
 
 def test_a_witness_that_may_not_start_can_reset(gone_back):
@@ -328,17 +431,27 @@ def test_a_result_for_an_earlier_start_does_not_remove_the_fence(gone_back):
     assert inside(gone_back, "b") == "a"
 
 
-@pytest.mark.parametrize(("output", "leader"), [(PANIC, "c"), ("out of memory", "a")])
-def test_only_a_log_that_is_too_short_moves_the_leadership(three, output, leader):
-    three.etcd.lead("a")
-    units = three.net.nodes["b"].units
+def leader_after_panic(world, output):
+    """a leads while b's etcd exits with this output. Return the leader after b's next start."""
+    world.etcd.lead("a")
+    units = world.net.nodes["b"].units
     units.stop(UNIT)
     unit = units.unit(UNIT)
     unit.restarts, unit.output = 1, (f"panic: {output}",)
     unit.failure = UnitFailure(result="exit-code", invocation_id="1", seconds_ago=5)
     units.start(UNIT)
-    process = three.etcd.processes[leader]
-    assert process.cluster.leader == process.member
+    return next(n for n, one in world.etcd.processes.items() if one.cluster.leader == one.member)
+
+
+@pytest.mark.parametrize(("output", "leader"), [(PANIC, "c"), ("out of memory", "a")])
+def test_only_a_log_that_is_too_short_moves_the_leadership(three, output, leader):
+    assert leader_after_panic(three, output) == leader
+
+
+@pytest.mark.parametrize("fault", ["hangs", "is closed"])
+def test_a_leader_with_a_broken_channel_is_moved_too(three, fault):
+    break_channel(three, "a", fault)
+    assert leader_after_panic(three, PANIC) == "c"
 
 
 def earlier_than(world, name):
