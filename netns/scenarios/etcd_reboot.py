@@ -1,9 +1,9 @@
 """Enables disabled units, and reboots the leader.
 
-`keel spec apply` enables the units, and status shows that at once. In the reboot, etcd transfers
-the leadership before the tunnel stops. The member then returns to the cluster. All voters
-lose their power, and three or two of them boot together. Finally, a voter starts while one and then
-both of the other voters are off.
+b has joined as a learner. `keel spec apply` enables the units, and status shows that at once. In
+the reboot, etcd transfers the leadership before the tunnel stops. The member then returns to the
+cluster. All voters lose their power, and three or two of them boot together. Finally, a voter
+starts while one and then both of the other voters are off.
 """
 
 from netns.machines.lab import Lab
@@ -27,6 +27,8 @@ TUNNEL = "keel-wireguard@keel0.service"
 
 
 def run(lab: Lab, report: Report) -> None:
+    etcdcluster.wait_for_voters(lab, EVERYONE)
+    etcdcluster.rejoin_as_learner(lab, EVERYONE[1])
     enable_units(lab, report)
     reboot_leader(lab, report)
     cut_power(lab, report)

@@ -1,8 +1,8 @@
 """Restores snapshots in a real cluster, and follows the hint of every refusal.
 
-The cases are several kinds of file, an election with real leases, a value that etcd rejects, a
-restore that is killed, one during which etcd restarts and changes its leader, and a quota that is
-too small.
+b has joined as a learner. The cases are several kinds of file, an election with real leases, a
+value that etcd rejects, a restore that is killed, one during which etcd restarts and changes its
+leader, and a quota that is too small.
 """
 
 import json
@@ -96,6 +96,7 @@ sys.exit(subprocess.run(sys.argv[2:], stdin=theirs).returncode)
 
 def run(lab: Lab, report: Report) -> None:
     etcdcluster.wait_for_voters(lab, EVERYONE)
+    etcdcluster.rejoin_as_learner(lab, B)
     etcdcluster.wait_for_write(lab, A, "first", "by a", PATIENCE_SECONDS)
     lab.exec(A, ["sh", "-euc", FOREIGN])
     files(lab, report)

@@ -1,7 +1,8 @@
 """Power cuts on real file systems lose nothing that keel or its packages have reported as done.
 
 a has ext4, and b and c have XFS. Before each cut, a control file is written without a sync. Then
-another file is synced, which saves the names of all new files but not their content.
+another file is synced, which saves the names of all new files but not their content. Before the cut
+of all members, b joins etcd again as a learner.
 """
 
 from __future__ import annotations
@@ -38,6 +39,7 @@ def run(lab: Lab, report: Report) -> None:
     for name in (B, C):
         mesh.join(lab, name, mesh.invite(lab, A))
     etcdcluster.wait_for_voters(lab, EVERYONE)
+    etcdcluster.rejoin_as_learner(lab, B)
     cut_after(lab, report, EVERYONE, use_cluster)
     report.expect(etcdcluster.get(lab, C, "last") == "write", "etcd has its last write")
     cut_after(lab, report, [B], edit_spec)
