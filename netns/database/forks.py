@@ -125,7 +125,7 @@ def lost_commit() -> None:
     assert finding(last.commit) is Finding.MISSING
     control(STANDBY, "stop")
     hold.release(HOST)  # A stopped standby finds the same in its log.
-    hold.compare_before_start(HOST, CONFIG)
+    hold.compare_before_start(HOST, CONFIG, with_lock="")
     assert hold.read(HOST) == hold.Hold(commit=last.commit, is_in_log=True)
     subprocess.run(["pg_ctl", "start", "-D", DATA[STANDBY], "-p", "/tmp/server"], check=True)
     until(lambda: ask(STANDBY, "select count(*) from orders") == 21)

@@ -105,6 +105,21 @@ def test_a_standby_that_was_off_compares_before_its_server_starts(cluster, recor
     assert standby.host.said[-1:] == ["b.keel:2379,dead.keel:2379"]
 
 
+@pytest.mark.parametrize("records", [2, 3])
+def test_a_standby_that_has_missed_a_failover_compares_before_its_server_starts(cluster, records):
+    primary, standby, successor = cluster.nodes
+    standby.damage()
+    standby.power_off()
+    for node in (primary, successor):
+        node.resume(records)
+    cluster.commit(primary, successor)
+    assert cluster.elect(successor)
+    primary.power_off()
+    standby.is_on = True  # Its settings still name the former primary.
+    assert cli.main(standby.host, ["prepare-start"]) == 0
+    assert is_held(standby) == (records == 2)
+
+
 def test_the_wait_for_the_primary_ends_with_its_lock(cluster):
     primary, standby, _ = cluster.nodes
     primary.state, expiry = "stopped", cluster.clock.now + 30

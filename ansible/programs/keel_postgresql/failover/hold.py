@@ -10,9 +10,9 @@ Invariants:
 * A hold never restarts the server, whose memory may have the only copy of the commits.
 * A hold ends only if a primary shows the commit, or with the operator's promotion or new copy. The
   mark lies in the data directory, so it outlasts a boot, and disappears with the data.
-* A standby compares before it connects to the same primary again, also after a boot. The timer
-  finds any other fork, but later: once a standby has connected, the primary has its position, and
-  acknowledges all commits up to there, which is less than a segment.
+* A standby compares before it connects to the same primary again, and with any primary before its
+  start. The timer finds any other fork, but later: once a standby has connected, the primary has
+  its position, and acknowledges all commits up to there, which is less than a segment.
 """
 
 from __future__ import annotations
@@ -120,14 +120,18 @@ def compare_before_connecting(host: Host) -> None:
     state.forget(host, state.SOURCE)
 
 
-def compare_before_start(host: Host, config: Config) -> None:
-    """Ask the last source of the log. The start cannot wait, because an election may need it."""
+def compare_before_start(host: Host, config: Config, with_lock: str) -> None:
+    """Ask the host with the lock, or else the last source of the log.
+
+    The start cannot wait, because an election may need it.
+    """
     with suppress(SqlError, Failure, OSError):
         settings = (host.layout.data / "postgresql.conf").read_text(errors="replace")
         lines = (line for line in settings.splitlines() if line.startswith("primary_conninfo"))
         sources = sql.hosts_in(" ".join(lines))
         if sources and not read(host) and (standby := history.read_server_or_log(host)):
-            compare(host, config, standby, sources[0])
+            is_other = with_lock not in ("", config.name)
+            compare(host, config, standby, f"{with_lock}.keel" if is_other else sources[0])
 
 
 def forbids_copy(host: Host, primary: Primary) -> bool:

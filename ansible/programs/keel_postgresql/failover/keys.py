@@ -47,7 +47,21 @@ def has_lock(host: Host, config: Config) -> bool:
 
 def read_settings(host: Host, address: str) -> Document | None:
     """Return None unless this member serves with a quorum. Raises Failure."""
-    request = {"key": _encode(f"{PREFIX}config")}
+    if (value := _read(host, address, "config")) is None:
+        return None
+    with suppress(ValueError):  # Patroni writes its settings again if it finds none.
+        return dict(json.loads(value))
+    return {}
+
+
+def read_lock(host: Host, address: str) -> str:
+    """Return the name of the host with the lock, or "" if none is known. Raises Failure."""
+    return (_read(host, address, "leader") or b"").decode(errors="replace")
+
+
+def _read(host: Host, address: str, key: str) -> bytes | None:
+    """Return None without a quorum. A missing key is empty."""
+    request = {"key": _encode(PREFIX + key)}
     reply = host.etcd(address, "/v3/kv/range", request, seconds=patroni.SECONDS)
     if reply.status != HTTPStatus.OK:
         return None
@@ -55,9 +69,9 @@ def read_settings(host: Host, address: str) -> Document | None:
         found = json.loads(reply.body)
     except ValueError:
         return None  # The reply was cut off.
-    with suppress(KeyError, ValueError):  # Patroni writes its settings again if it finds none.
-        return dict(json.loads(b64decode(found["kvs"][0]["value"])))
-    return {}
+    with suppress(KeyError, ValueError):
+        return b64decode(found["kvs"][0]["value"])
+    return b""
 
 
 def _held_by(name: str) -> Document:

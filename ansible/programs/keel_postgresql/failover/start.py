@@ -26,7 +26,7 @@ def prepare(host: Host) -> list[str]:
             host.layout.isolation.touch()
         else:
             host.layout.isolation.unlink(missing_ok=True)
-            hold.compare_before_start(host, config)
+            hold.compare_before_start(host, config, keys.read_lock(host, address))
         return sorted(config.etcd_members, key=lambda one: one != address)
     raise Failure(
         f"Patroni waits, because etcd does not serve at {' or '.join(config.etcd_members)}."
