@@ -131,6 +131,14 @@ def three_with_a_past(scratch: Path, *, has_key: bool = True) -> World:
 
 
 @arranged
+def empty_with_a_past(scratch: Path) -> World:
+    """Like `three_with_a_past`, but without a key in etcd and without further nodes."""
+    world = three_in_a_cluster(scratch)
+    rejoin_as_learner(world, "c")
+    return world
+
+
+@arranged
 def three_and_a_learner(scratch: Path) -> World:
     """The learner d has started, and is promoted at the signer's next pass."""
     made = three_voters(scratch)

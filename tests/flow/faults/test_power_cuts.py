@@ -1,4 +1,4 @@
-"""A power cut at every disk operation of a create, a join and a bootstrap.
+"""A power cut at every disk operation of a create, a join, a bootstrap, a recovery and a reset.
 
 The disk operations of each flow are recorded once. Every prefix of that trace is turned into the
 disk that a power cut would leave. Each such disk must be readable, and must have at least the state
@@ -36,6 +36,11 @@ ADVANCE = {
     InvitePhase.CANCELLED: 2,
 }
 STAGES = {Stage.IDLE: 0, Stage.STARTING: 1, Stage.FORMED: 2}
+NEW_ATTEMPTS = {
+    "replacement, the member": {"stage"},
+    "reset, the signer alone": {"stage", "formation"},
+}
+"""These flows give up the node's place in a cluster, and so replace these fields."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -115,6 +120,8 @@ def _keys(host):
         "bootstrap, the joiner",
         "bootstrap, the signer",
         "bootstrap, the other",
+        "learner, the joiner",
+        *NEW_ATTEMPTS,
     ],
 )
 def test_a_power_cut_at_any_point_loses_no_stored_state(tmp_path, name, unsynced):
@@ -134,7 +141,8 @@ def test_a_power_cut_at_any_point_loses_no_stored_state(tmp_path, name, unsynced
         last, images = image, images + 1
         place = model.write_image(tmp_path / f"image{done}", unsynced)
         now = knows(replace(victim.host, paths=Paths(place), files=DurableFiles()))
-        assert known is None or known.lost(now) == [], f"{done}: after {trace[done - 1]}"
+        lost = set(known.lost(now) if known else ()) - NEW_ATTEMPTS.get(name, set())
+        assert not lost, f"{done}: after {trace[done - 1]}"
         known = now
     assert known == knows(victim.host)
     assert images >= 8

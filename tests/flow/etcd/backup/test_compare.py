@@ -2,9 +2,9 @@
 
 from tests.flow.arranged import given
 from tests.flow.commands import document
-from tests.flow.growing import three_in_a_cluster
+from tests.flow.growing import empty_with_a_past
 
-world = given(three_in_a_cluster)
+world = given(empty_with_a_past)
 
 
 def test_the_error_names_the_member_that_is_unreachable(world):

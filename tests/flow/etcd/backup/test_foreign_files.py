@@ -8,9 +8,9 @@ from tests.flow.arranged import given
 from tests.flow.commands import typed
 from tests.flow.etcd.backup.restore_kit import cluster, fill, live_on, restored, snapshot
 from tests.flow.etcd.backup.snapshots_kit import wants
-from tests.flow.growing import three_in_a_cluster
+from tests.flow.growing import empty_with_a_past
 
-world = given(three_in_a_cluster)
+world = given(empty_with_a_past)
 
 
 def test_a_snapshot_that_was_compressed_in_place_survives_its_restore(world):

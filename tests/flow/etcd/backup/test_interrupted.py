@@ -12,14 +12,14 @@ from keel.results.errors import EtcdError, ProcFailed, Refused
 from keel.results.outcome import Result
 from tests.flow.arranged import given
 from tests.flow.etcd.backup.snapshots_kit import step, taken
-from tests.flow.growing import three_in_a_cluster
+from tests.flow.growing import empty_with_a_past
 from tests.raises import raises
 
 DAY = 24 * 3600.0
 TEND_SECONDS = 300.0
 FAILS = Completed(returncode=1, stdout=b"", stderr=b"Error: context deadline exceeded")
 
-world = given(three_in_a_cluster)
+world = given(empty_with_a_past)
 
 
 def cut_off(world):

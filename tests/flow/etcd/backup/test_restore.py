@@ -24,12 +24,12 @@ from tests.flow.etcd.backup.restore_kit import (
     restored,
     snapshot,
 )
-from tests.flow.growing import three_in_a_cluster
+from tests.flow.growing import empty_with_a_past
 from tests.flow.held import codes, warned
 from tests.flow.world import World
 from tests.raises import raises
 
-world = given(three_in_a_cluster)
+world = given(empty_with_a_past)
 
 UNCHANGED = "Nothing to do: the cluster already has the snapshot's data."
 

@@ -14,9 +14,9 @@ from tests.fakes import boltdb
 from tests.flow.arranged import given
 from tests.flow.commands import typed
 from tests.flow.etcd.backup.restore_kit import cluster, fill, live_on, refusal, restored, snapshot
-from tests.flow.growing import three_in_a_cluster
+from tests.flow.growing import empty_with_a_past
 
-world = given(three_in_a_cluster)
+world = given(empty_with_a_past)
 
 
 @pytest.fixture

@@ -6,9 +6,9 @@ from keel.ports.etcd import KeyValue
 from keel.results.errors import EtcdError
 from tests.flow.arranged import given
 from tests.flow.etcd.backup.restore_kit import cluster, etcd, restored, snapshot
-from tests.flow.growing import three_in_a_cluster
+from tests.flow.growing import empty_with_a_past
 
-world = given(three_in_a_cluster)
+world = given(empty_with_a_past)
 
 
 def test_a_lease_that_etcd_keeps_refusing_stops_the_restore(world):

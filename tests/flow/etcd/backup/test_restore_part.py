@@ -22,9 +22,9 @@ from tests.flow.etcd.backup.restore_kit import (
     restored,
     snapshot,
 )
-from tests.flow.growing import three_in_a_cluster
+from tests.flow.growing import empty_with_a_past
 
-world = given(three_in_a_cluster)
+world = given(empty_with_a_past)
 
 THEN = dict.fromkeys(b"app app/changed app/gone app0 other/changed other/gone".split(), b"old")
 NOW = dict.fromkeys(b"app/changed app/new other/changed other/new".split(), b"new")

@@ -9,9 +9,9 @@ from keel.results.errors import Exit
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed
 from tests.flow.etcd.backup.restore_kit import cluster, delete_all, etcd, put, restored, snapshot
-from tests.flow.growing import three_in_a_cluster
+from tests.flow.growing import empty_with_a_past
 
-world = given(three_in_a_cluster)
+world = given(empty_with_a_past)
 
 DECLARATION = b"/keel/protected/mine"
 SYNC = b"/service/keel/sync"

@@ -11,9 +11,9 @@ from keel.values.record_types import replace
 from tests.fakes.etcd import USERS_ENABLED
 from tests.flow.arranged import given
 from tests.flow.etcd.backup.restore_kit import cluster, fill, put, restored, snapshot
-from tests.flow.growing import three_in_a_cluster
+from tests.flow.growing import empty_with_a_past
 
-world = given(three_in_a_cluster)
+world = given(empty_with_a_past)
 DROPPED = EtcdError(GrpcCode.UNKNOWN, "raft proposal dropped")
 MALFORMED = EtcdError(GrpcCode.UNKNOWN, "malformed header: missing HTTP content-type")
 CLOSING = EtcdError(GrpcCode.CANCELLED, "grpc: the client connection is closing")

@@ -20,10 +20,10 @@ from tests.flow.etcd.backup.restore_kit import (
     restored,
     snapshot,
 )
-from tests.flow.growing import three_in_a_cluster
+from tests.flow.growing import empty_with_a_past
 from tests.flow.held import warned
 
-world = given(three_in_a_cluster)
+world = given(empty_with_a_past)
 
 NOW = {b"key-%04d" % number: b"new" for number in range(600)}
 PART = "--prefix z/ --only-missing"

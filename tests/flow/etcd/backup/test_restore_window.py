@@ -15,9 +15,9 @@ from keel.results.errors import EtcdError
 from keel.values.record_types import replace
 from tests.flow.arranged import given
 from tests.flow.etcd.backup import restore_kit
-from tests.flow.growing import three_in_a_cluster
+from tests.flow.growing import empty_with_a_past
 
-world = given(three_in_a_cluster)
+world = given(empty_with_a_past)
 PATIENCE = 30
 SNAPSHOT = SimpleNamespace(lease_seconds=lambda lease: 60)
 
