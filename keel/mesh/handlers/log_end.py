@@ -15,7 +15,7 @@ from keel.mesh.etcd.local import fence, log_reports, status as local_status
 from keel.mesh.etcd.local.fence_policy import Entry
 from keel.mesh.etcd.local.log_reports import AskLogEnd, Gap, LogReport, Witness
 from keel.mesh.etcdmsg import PROBE_SECONDS
-from keel.mesh.node import store
+from keel.mesh.node import own_machine, store
 from keel.ports import Host
 from keel.results.errors import KeelError
 from keel.values.record_types import replace
@@ -38,8 +38,11 @@ class Queue(Struct, frozen=True, kw_only=True):
 
 def answer(request: Request) -> LogReport:
     host, asked = request.host, request.body
-    fence.note_end(host, request.member.key, Entry(index=asked.end, term=asked.end_term))
+    end = Entry(index=asked.end, term=asked.end_term)
+    fence.note_end(host, request.member.key, end)
     report = _own_log(request)
+    if end.includes(log_reports.as_log(report).committed):
+        own_machine.refuse_request(host, request.node)  # A copy would withdraw the original's log.
     if (own := fence.load(host)) and (newest := own.known.newest()):
         key, entry = newest
         witness = Witness(

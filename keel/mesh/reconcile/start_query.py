@@ -79,7 +79,7 @@ def ask_members(host: Host, *, patient: bool = True) -> PeerReport:
     records = [answer.newest_of_you or b"" for answer in answers.values()]
     return PeerReport(
         remembered_age=_keep_proof(state, records) if answers else 0,
-        is_cut_off=not answers,
+        is_cut_off=not (broadcast.answered(replies) or any(map(_is_broken, replies.values()))),
         may_serve=may_serve,
         with_leader=tuple(one.address for one in with_leader),
         responding=(*unknown, *(one for one in answers if one.capable)),
@@ -137,11 +137,7 @@ def _with_only_etcd(host: Host, replies: Replies) -> list[Member]:
             return False
         return data is not None and any(one.id == data.member_id for one in listed)
 
-    running = [
-        member
-        for member, reply in replies.items()
-        if member.capable and (_hangs(reply) or _is_closed(reply))
-    ]
+    running = [member for member, reply in replies.items() if member.capable and _is_broken(reply)]
     return [member for member, lists in in_parallel(lists_this_node, running).items() if lists]
 
 
@@ -216,8 +212,10 @@ def _timed_out(reply: object) -> bool:
     return reply.reason in rule_names.NO_RESPONSE and not reply.error_number
 
 
-def _is_closed(reply: object) -> bool:
-    return isinstance(reply, PeerError) and reply.error_number == errno.ECONNREFUSED
+def _is_broken(reply: object) -> bool:
+    """The member's machine runs, but its channel hangs or is closed."""
+    is_closed = isinstance(reply, PeerError) and reply.error_number == errno.ECONNREFUSED
+    return is_closed or _hangs(reply)
 
 
 def _hangs(reply: object) -> bool:

@@ -28,6 +28,7 @@ from tests.flow.etcd.cluster.member_replacement_kit import lose, recover
 from tests.flow.etcd.local.test_restored_disk import remember_later_age
 from tests.flow.growing import grow
 from tests.flow.held import warned
+from tests.flow.node.clone_kit import copy_disk, give_tunnel
 from tests.flow.replace import replace_kit
 from tests.flow.replace.replace_kit import die
 from tests.simulation.votes import PANIC
@@ -274,6 +275,33 @@ def test_a_witness_whose_disk_is_not_mounted_still_counts(gone_back):
     for name in "bc":
         gone_back.keep_fence(name)
     assert (inside(gone_back, "b"), inside(gone_back, "c"), serving(gone_back)) == ("a", "a", "")
+
+
+def test_an_older_copy_of_the_witness_withdraws_nothing(gone_back):
+    boot_both(gone_back)
+    data = copy_disk(gone_back, "a").paths.etcd_data
+    shutil.rmtree(data)
+    shutil.copytree(gone_back.host("b").paths.etcd_data, data)
+    gone_back.boot(give_tunnel(gone_back, "x", "a"))
+    for name in "bc":
+        gone_back.keep_fence(name)
+    assert (inside(gone_back, "b"), inside(gone_back, "c"), serving(gone_back)) == ("a", "a", "")
+
+
+def test_a_witness_on_another_machine_counts_but_does_not_start(gone_back):
+    copy_disk(gone_back, "a")
+    gone_back.boot(give_tunnel(gone_back, "x", "a"))
+    boot_both(gone_back)
+    assert (inside(gone_back, "b"), inside(gone_back, "c"), serving(gone_back)) == ("a", "a", "")
+
+
+@pytest.mark.parametrize("fault", ["hangs", "is closed"])
+def test_a_copy_does_not_start_beside_a_broken_channel(three, fault):
+    copy_disk(three, "a")
+    die(three, "c")
+    break_channel(three, "b", fault)
+    three.boot(give_tunnel(three, "x", "a"))
+    assert "x" not in three.etcd.processes
 
 
 @pytest.mark.parametrize(("voters", "lacked"), [((1, 2, 3), {"a"}), ((7, 8, 9), set())])
