@@ -42,8 +42,8 @@ def show(host: Host) -> Report:
     """Print this node's configuration, /etc/keel/spec.yaml, with all defaults filled in.
 
     On a member, root also sees the values with which etcd runs, where those values come from, and
-    the edits that are not in force yet. These notes go to standard error. Without etcd.quota_mb or
-    etcd.election_ms in the file, etcd may have the other members' value instead of the default.
+    the edits that are not in force yet. These notes go to standard error. etcd may have another
+    member's etcd.quota_mb, and the other members' etcd.election_ms if the file has none.
     """
     # With a path, the spec is not compared with the node's state, which only root can read.
     spec = _read_spec(host, None if host.machine.is_root() else host.paths.spec)
@@ -72,8 +72,7 @@ def _describe_setting(setting: Setting) -> str:
         return f"{name}: etcd starts with {wanted} ({source})"
     if not setting.is_outdated:
         return f"{name}: {wanted} is in force ({source})"
-    command = "keel mesh etcd restart" if setting.source is Source.UNIT else "keel spec apply"
-    return f"{name}: {setting.in_force} is in force. `{command}` sets {wanted} ({source})"
+    return f"{name}: {setting.in_force} is in force. `keel spec apply` sets {wanted} ({source})"
 
 
 @reads(

@@ -5,7 +5,6 @@ record's `extra` (keel.formats.codec). tests/state has the samples.
 
 | written by | what differs                             | how it is read                           |
 |------------|------------------------------------------|------------------------------------------|
-| 0.1        | etcd.env has the quota                   | accepted: `etcd_overrides.FREE`          |
 | 0.1        | the ledger may end in half a line        | that line is dropped: `whole_lines`      |
 | 0.1        | a queue has `revoke` and `confirmation`  | accepted: `pending.Wanted`               |
 | 0.1        | a learner has `heard` and `replaces`     | kept in `extra`, and not used            |
@@ -24,6 +23,8 @@ record's `extra` (keel.formats.codec). tests/state has the samples.
 | up to 0.11 | the roster has votes                     | they count: `membership.votes`           |
 | up to 0.11 | a pending removal may be a vote          | it is confirmed as a block               |
 | up to 0.11 | the log of bootstraps has `lost`         | older roots are doubted: `lost_records`  |
+| up to 0.12 | etcd.env may have no quota               | the last run's stays: `quota.installed`  |
+| up to 0.12 | a drop-in of etcd.service has the quota  | the quota does not fall: `keeps_quota`   |
 """
 
 import re

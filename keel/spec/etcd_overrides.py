@@ -81,7 +81,7 @@ ARGUMENTS = "DAEMON_ARGS"  # the variable that Debian's unit passes as etcd's ar
 FREE = frozenset(
     {
         "ETCD_INITIAL_CLUSTER_STATE",  # the start guard may write another value
-        QUOTA,  # an old etcd.env has this setting (keel.formats.old_formats)
+        QUOTA,  # no quota keeps etcd down; `keel diff` shows the change
         SLOW_REQUEST,
         # Another path for a certificate is harmless, and is reported as `renewal-not-served`.
         *(f"ETCD_{side}{what}_FILE" for side in ("", "PEER_") for what in ("CERT", "KEY")),
@@ -137,7 +137,7 @@ def find_override(
         return f"a flag for {twice}, which conflicts with the variable of that name"
     for name, value in own.items():
         given = environment.get(name, "")
-        if not given:
+        if not given and name != QUOTA:
             return f"no value for {name}, which keel needs"
         if given != value and name not in FREE:
             return f"a value for {name} that differs from keel's value"
@@ -145,13 +145,16 @@ def find_override(
 
 
 def without_effect(runs: UnitRuns, etcd_env: bytes) -> tuple[str, ...]:
-    """Return the Environment= entries that etcd.env overrides, because systemd reads it last."""
+    """Return the Environment= entries that etcd.env overrides, because systemd reads it last.
+
+    A quota is left out, because its removal may lower the cluster's quota.
+    """
     own = unit_syntax.variables_in(etcd_env)
     overridden = []
     for entry in unit_syntax.entries_shown(runs.environment):
         name, _, value = entry.partition("=")
         is_debians = name in DEBIAN or entry in DEBIAN
-        if name in own and own[name] != value and not is_debians:
+        if name in own and name != QUOTA and own[name] != value and not is_debians:
             overridden.append(entry)
     return tuple(overridden)
 

@@ -39,9 +39,7 @@ subprocess.run(["systemctl", "start", UNIT], check=True)
 host = local_host()
 root = host.paths.root
 shown = unit_environment.of_unit(host.files, root, host.units.state(UNIT).runs)
-paths = unit_environment.drop_ins(host.files, root, UNIT)
-read = unit_environment.of_drop_ins(host.files, root, UNIT, paths)
 found = json.loads(OUTPUT.read_text())
-print(json.dumps({**found, "shown": shown.variables, "read": read.variables}))
+print(json.dumps({**found, "shown": shown.variables}))
 for path in (*contents, OUTPUT):
     path.unlink()

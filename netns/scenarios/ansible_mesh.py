@@ -12,7 +12,7 @@ from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Family, Name, Nat, names
 from netns.scenario import Report
-from netns.steps import etcdcluster, mesh, replacing, repository
+from netns.steps import etcdcluster, etcdoptions, mesh, replacing, repository
 from netns.steps.laptop import INVENTORY, RECOVERY_KEY, Laptop, Played
 
 A, B, C, D = names(4)
@@ -28,7 +28,7 @@ PUBLIC = (A, B)
 SPEC = {
     "monitor": {"channels": [{"type": "command", "argv": ["/usr/bin/tee", "/root/alert"]}]},
     "backup": {"copies": [{"type": "directory", "path": "/srv"}]},
-    "etcd": {"quota_mb": 128},
+    "etcd": {"quota_mb": 384},
 }
 WEBHOOK = "https://localhost/secret-of-the-webhook"
 # The join stores the membership some seconds before the inviter confirms it.
@@ -190,10 +190,7 @@ def kill_join(laptop: Laptop) -> None:
 
 
 def quotas(lab: Lab) -> list[int]:
-    """Return the quota of each running etcd in MB."""
-    pages = [shell(lab, name, "curl -s 'http://[::1]:2381/metrics'") for name in (A, B, C, D)]
-    found = [re.findall(r"^etcd_server_quota_backend_bytes (\S+)", one, re.M) for one in pages]
-    return [round(float(value) / 2**20) for (value,) in found]
+    return [etcdoptions.running_quota(lab, name) for name in (A, B, C, D)]
 
 
 def change_spec(laptop: Laptop) -> None:
@@ -207,7 +204,7 @@ def change_spec(laptop: Laptop) -> None:
     shown = laptop.play("mesh", "--check", "--diff", "-v", "--limit", "a", keel_spec=secret)
     report.expect(A in shown.changed and WEBHOOK not in shown.output, "no task logs a webhook")
     shell(lab, A, "keel diff")
-    report.expect(quotas(lab) == [128] * 4, "--check has applied nothing")
+    report.expect(quotas(lab) == [384] * 4, "--check has applied nothing")
     laptop.play("mesh")
     report.expect(quotas(lab) == [512] * 4, "every etcd runs with the new quota")
 

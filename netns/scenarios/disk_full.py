@@ -14,7 +14,7 @@ from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name, names
 from netns.scenario import Report
-from netns.steps import etcdcluster, hints, mesh
+from netns.steps import etcdcluster, etcdoptions, hints, mesh
 
 NAME = "disk_full"
 LINK = "20ms,2ms,0%"
@@ -39,8 +39,6 @@ THROW = Path(inside.__file__).parent / "throw.py"
 MEMORY_MIB = 200
 VALUE = "x" * 300_000
 VALUES = 12
-QUOTA = "[Service]\nEnvironment=ETCD_QUOTA_BACKEND_BYTES={}\n"
-SMALL = "/etc/systemd/system/etcd.service.d/override.conf"
 """The drop-in that `systemctl edit etcd` creates."""
 RUNBOOK = Path(__file__).parents[2] / "docs/trouble.md"
 
@@ -157,9 +155,8 @@ def etcd_without_room(lab: Lab, report: Report) -> None:
 def quota_reached(lab: Lab, report: Report) -> None:
     """b's database reaches a small quota. The manual's commands work, although c is down."""
     statuses = (etcdcluster.query(lab, name, "endpoint", "status")[0] for name in (A, B, C))
-    # The start guard refuses a quota of which the database has 90 %.
     quota_mb = (max(one["Status"]["dbSize"] for one in statuses) * 10 // 9 >> 20) + 1
-    lab.put(B, SMALL, QUOTA.format(quota_mb << 20))
+    etcdoptions.shrink_quota(lab, B, quota_mb)
     restart_etcd(lab, B)
     output = big_values(lab, B)
     report.expect("database space exceeded" in output, "b's database is at its quota")
@@ -182,7 +179,7 @@ def quota_reached(lab: Lab, report: Report) -> None:
         PATIENCE_SECONDS,
         "a's other warnings to clear",
     )
-    lab.exec(B, ["rm", SMALL])
+    etcdoptions.shrink_quota(lab, B, None)
     restart_etcd(lab, B)
 
 

@@ -42,7 +42,7 @@ table inet block {
 
 def run(lab: Lab, report: Report) -> None:
     for name in EVERYONE:
-        etcdoptions.write(lab, name, "quota_mb: 64")
+        etcdoptions.shrink_quota(lab, name, 64)
     mesh.join_all(lab, EVERYONE)
     alerts.add_channel(lab, A)
     lab.exec(A, [*ETCD, "leader", A])

@@ -1,8 +1,7 @@
 """Before etcd's first snapshot, a new member repeats every write, also of deleted keys. A recovery
-is refused while those writes exceed the member's quota, and works after the hint is followed.
+is refused while those writes exceed the quota, and works after the hint is followed.
 
-Then the data outgrows the quota of a member that is off. A link of 60 kB/s hides neither the other
-members' quotas from the start guard, nor a copy from `defrag`.
+Then a member that was off copies the data. A link of 60 kB/s does not hide that copy from `defrag`.
 """
 
 from __future__ import annotations
@@ -23,16 +22,14 @@ NAME = "etcd_replay"
 LINK = "1ms,0ms,0%"
 
 A, B, C = EVERYONE = names(3)
-QUOTA_MB = 64
-LARGER_MB = 96
-ROUND_MB = 35
+DATA_MB = 64
+SMALL_QUOTA_MB = 96
+ROUND_MB = 75
 ROUNDS = 3  # The log is then larger than the quota.
 RECOVER = ("keel", "mesh", "etcd", "recover")
 
 
 def run(lab: Lab, report: Report) -> None:
-    for name in EVERYONE:
-        etcdoptions.write(lab, name, f"quota_mb: {QUOTA_MB}")
     mesh.join_all(lab, EVERYONE)
     lab.exec(A, ["keel", "mesh", "etcd", "leader", A])
     for _ in range(ROUNDS):
@@ -42,8 +39,7 @@ def run(lab: Lab, report: Report) -> None:
         lab.exec(A, ["keel", "mesh", "etcd", "defrag"])
     lab.exec(A, ["keel", "mesh", "sync"])
     recover(lab, report)
-    outgrow_b(lab, report)
-    refuses_start(lab, report)
+    leave_b_behind(lab, report)
     refuses_defrag(lab, report)
 
 
@@ -63,34 +59,22 @@ def recover(lab: Lab, report: Report) -> None:
     expect_no_failed_write(lab, report, writer, EVERYONE)
 
 
-def outgrow_b(lab: Lab, report: Report) -> None:
+def leave_b_behind(lab: Lab, report: Report) -> None:
+    lab.exec(A, ["keel", "mesh", "etcd", "defrag"])
     for name in (A, C):
-        etcdoptions.write(lab, name, f"quota_mb: {LARGER_MB}")
-        etcdoptions.apply(lab, name)
+        etcdoptions.shrink_quota(lab, name, SMALL_QUOTA_MB)
+        lab.exec(name, ["systemctl", "restart", "etcd"], timeout=PATIENCE_SECONDS)
+        etcdcluster.wait_for_voters(lab, EVERYONE)
     lab.exec(A, ["keel", "mesh", "etcd", "leader", A])
     lab.kill(B)
-    data_copy.fill(lab, A, megabytes=QUOTA_MB)
+    data_copy.fill(lab, A, megabytes=DATA_MB)
     data_copy.outrun_log(lab, report, A)
     report.note(f"the file of a has {size_of(lab, A, 'dbSize') >> 20} MB")
 
 
-def refuses_start(lab: Lab, report: Report) -> None:
+def refuses_defrag(lab: Lab, report: Report) -> None:
     lab.set_link(B, data_copy.NARROW)
     lab.start(B)
-
-    def verdicts() -> list[str]:
-        journal = lab.journal(B, "--boot", "-u", "etcd", "-o", "cat")
-        return re.findall(r"etcd may start.*|cannot start etcd: its quota.*", journal)
-
-    lab.wait(lambda: bool(verdicts()), PATIENCE_SECONDS, "the start guard")
-    report.expect("cannot hold" in verdicts()[0], f"the guard of b says: {verdicts()[0]}")
-    hint = hints.expect_raised(lab, report, B, "etcd-down").hint
-    report.expect(f"set etcd.quota_mb to {LARGER_MB} " in hint, "the hint names the others' quota")
-    etcdoptions.write(lab, B, f"quota_mb: {LARGER_MB}")
-    lab.exec(B, ["keel", "spec", "apply"], check=False, timeout=PATIENCE_SECONDS)
-
-
-def refuses_defrag(lab: Lab, report: Report) -> None:
     data_copy.expect_shown(lab, report, at=B, member=B, source=A)
     hint = hints.expect_raised(lab, report, A, "etcd-fills").hint
     report.expect(hint.startswith("pause the programs"), "a warns while it sends its database")

@@ -15,7 +15,7 @@ from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import names
 from netns.scenario import Report
-from netns.steps import etcdcluster
+from netns.steps import etcdcluster, etcdoptions
 
 NAME = "etcd_restore"
 LINK = "5ms,0ms,0%"
@@ -224,25 +224,18 @@ def small_quota(lab: Lab, report: Report) -> None:
     fill(lab, "bulk-", 350, 100_000)
     file = snapshot(lab)
     etcdcluster.query(lab, A, "del", "bulk-", "--prefix")
-    spec = lab.exec(C, ["cat", "/etc/keel/spec.yaml"]).stdout
-    set_quota(lab, spec, 64)
+    set_quota(lab, 64)
     output = refused(lab, report, file, "on c, but the quota is 64 MB")
     report.expect(not etcdcluster.etcdctl(lab, A, "alarm", "list").stdout, "no alarm is raised")
     (advised,) = re.findall(r"etcd.quota_mb to (\d+)", output)
-    set_quota(lab, spec, int(advised))
+    set_quota(lab, int(advised))
     restore(lab, file)
     report.expect(count(lab, "bulk-") == 350, f"restored with a quota of {advised} MB")
 
 
-def set_quota(lab: Lab, spec: str, megabytes: int) -> None:
-    lab.put(C, "/etc/keel/spec.yaml", f"{spec}etcd:\n  quota_mb: {megabytes}\n", mode=0o640)
-
-    def applied() -> bool:
-        lab.exec(C, ["keel", "spec", "apply"], check=False)
-        script = "grep -z QUOTA /proc/$(systemctl show --value -p MainPID etcd)/environ"
-        return str(megabytes << 20) in lab.exec(C, ["sh", "-c", script], check=False).stdout
-
-    lab.wait(applied, PATIENCE_SECONDS, f"c's etcd to run with a quota of {megabytes} MB")
+def set_quota(lab: Lab, megabytes: int) -> None:
+    etcdoptions.shrink_quota(lab, C, megabytes)
+    lab.exec(C, ["systemctl", "restart", "etcd"], timeout=PATIENCE_SECONDS)
     etcdcluster.wait_for_voters(lab, EVERYONE)
 
 

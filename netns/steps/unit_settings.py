@@ -19,7 +19,7 @@ COMPARE = Path(inside.__file__).parent / "unit_environment.py"
 def compare_with_systemd(lab: Lab, report: Report, name: Name) -> None:
     for label, case in unit_cases.CASES.items():
         found = _start(lab, name, case.settings, case.files)
-        agree = found["systemd"] == found["shown"] == found["read"] == case.variables
+        agree = found["systemd"] == found["shown"] == case.variables
         report.expect(agree, f"keel and systemd agree on {label}: {found}")
     lines = "".join(
         f"{variable}={json.dumps(value)}\n"

@@ -50,11 +50,10 @@ def test_the_spec_may_ask_for_a_larger_quota():
     assert variables(env)["ETCD_QUOTA_BACKEND_BYTES"] == "1073741824"
 
 
-def test_a_quota_set_with_systemctl_edit_takes_precedence():
-    """systemd reads an EnvironmentFile= after every Environment=, and drop-ins by their names."""
-    drop_in = render_drop_in(IPv6Network("fd12::/64")).decode().splitlines()
-    assert "Environment=ETCD_QUOTA_BACKEND_BYTES=268435456" in drop_in
-    assert "ETCD_QUOTA_BACKEND_BYTES" not in variables(render_env(settings()))
+def test_the_default_quota_overrides_one_from_systemctl_edit():
+    """systemd reads an EnvironmentFile= after every Environment=."""
+    assert variables(render_env(settings()))["ETCD_QUOTA_BACKEND_BYTES"] == "268435456"
+    assert b"QUOTA" not in render_drop_in(IPv6Network("fd12::/64"))
 
 
 def test_no_value_needs_quoting_by_systemd():

@@ -19,7 +19,6 @@ from keel.mesh.etcd.cluster.divergence_policy import Witness
 from keel.mesh.etcd.cluster.etcd_package import PackageRecord
 from keel.mesh.etcd.cluster.restart import RestartRequest
 from keel.mesh.etcd.local.in_use import Loaded
-from keel.mesh.etcd.local.quota import Outgrown
 from keel.mesh.etcd.rotation.phases import RotationSummary
 from keel.mesh.etcd.signer.export import Exported
 from keel.mesh.etcd.signer.state import SignerState
@@ -73,7 +72,6 @@ RECORDS = {
     "daily.json": copies.Daily,
     "doubted.json": stale_signer.UnprovenClaims,
     "etcd-loaded.json": Loaded,
-    "etcd-outgrown.json": Outgrown,
     "etcd-package.json": PackageRecord,
     "exported.json": Exported,
     "failure.json": daily.Failure,
@@ -116,6 +114,7 @@ SAMPLES = {
     (commit, name): samples
     for commit in RELEASES
     for name, samples in json.loads((STATE / f"records-{commit}.json").read_text()).items()
+    if name != "etcd-outgrown.json"  # This file in /run is no longer read.
 }
 OLD_CLAIMS = (FIRST_RELEASE, "doubted.json")
 """The only record whose form has changed. It is in /run, and keel can do without it."""

@@ -11,7 +11,7 @@ RELAY_STARTS = ("3 key relay", "4 key relay", "3 key relay", "5 key relay", "4 k
 RELAY_EVERY = 6
 """Every sixth seed has only one public member."""
 SPACE_EVERY = 4
-"""Every fourth seed also fills disks and the database, and gives the members different quotas."""
+"""Every fourth seed also fills disks and the database, and gives the specs different quotas."""
 SPACE_CHANCE = 0.35
 STEPS = (10, 22)
 MAX_MEMBERS = 6

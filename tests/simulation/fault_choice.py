@@ -196,10 +196,10 @@ class FaultChoice:
 
     def _timeouts(self, victim, others):
         def stories():
-            small = [f"quota {victim} 64", f"{victim}# spec apply"]
-            grown = [f"off {victim}", "grow 220", f"slow {victim}", f"on {victim}"]
+            larger = [step for m in others for step in (f"quota {m} 512", f"{m}# spec apply")]
+            grown = [f"off {victim}", "grow 272", f"slow {victim}", f"on {victim}"]
             return [
-                (1, [*small, *grown]),
+                (1, [*larger, *grown]),
                 (1, [f"timeout {self._random.randrange(12)}", f"on {victim}"]),
             ]
 

@@ -37,7 +37,7 @@ PURE = {
     "keel.mesh.membership.addressing": ("address_of", "prefix_of"),
     "keel.mesh.membership.dsse": ("decode", "reopen"),
     "keel.mesh.membership.key_pairs": ("passphrase_pair", "signing_pair", "wg_pair"),
-    "keel.spec.unit_syntax": ("entries_in", "variables_in"),
+    "keel.spec.unit_syntax": ("entries_shown", "variables_in"),
 }
 """Functions whose arguments are immutable, and whose results nobody changes, by their module."""
 STATE = ("var/lib/keel/mesh", "etc/keel")

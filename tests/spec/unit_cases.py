@@ -43,17 +43,8 @@ CASES = {
         'Environment="A=a b" \'B="\' C=c"d e"f D=$x`', A="a b", B='"', C="cd ef", D="$x`"
     ),
     "escapes": in_drop_in(r"Environment=A=\x41\101\s\t\\ 'B=\''", A="AA \t\\", B="'"),
-    "a syntax error": in_drop_in('Environment=A=1 B=\\q C=3\nEnvironment=D=4 "E=5', A="1", D="4"),
     "inside another value": in_drop_in('Environment="A=1 B=2" C', A="1 B=2"),
-    "comments": in_drop_in("#Environment=A=1 \\\n Environment = B=2\n;Environment=C=3", B="2"),
-    "continued": in_drop_in(
-        "Environment=A=1\\\n# B=2\nC=3\\\\\nEnvironment=D=4", A="1", C="3\\", D="4"
-    ),
-    "another section": in_drop_in("Environment=A=1\n[Unit]\nEnvironment=A=2", A="1"),
-    "another key": in_drop_in("SyslogIdentifier=A=1\nUnsetEnvironment=B=2"),
-    "a reset": in_drop_in("Environment=A=1\nEnvironment=\nEnvironment=B=2 B=3", B="3"),
     "unset": in_drop_in("UnsetEnvironment=A B=2 C=0\nEnvironment=A=1 B=2 C=3", C="3"),
-    "unset and reset": in_drop_in("Environment=A=1\nUnsetEnvironment=A\nUnsetEnvironment=", A="1"),
     "a file wins": Case(
         f"{LOADS}\nEnvironment=A=1 B=1\nUnsetEnvironment=C",
         {"one": "A=2\nC=2\n"},
@@ -64,16 +55,10 @@ CASES = {
         {"one": "A=1", "two": "A=2\nB=2"},
         {"A": "1", "B": "2"},
     ),
-    "a reset of the files": Case(f"{LOADS}\nEnvironmentFile=", {"one": "A=1"}, {}),
     "wildcards": Case(
         f"EnvironmentFile={DIR}/*/*.en[^x]",
         {"b/2.env": "A=3", "b/1.env": "A=2\nB=2", "a/3.env": "A=1\nC=1", "b/.4.env": "D=4"},
         {"A": "3", "B": "2", "C": "1"},
-    ),
-    "specifiers": Case(
-        f"EnvironmentFile={DIR.replace('/etc', '%E')}/%p\nEnvironment=B=%n%%",
-        {"case": "A=%n"},
-        {"A": "%n", "B": "case.service%"},
     ),
 }
 

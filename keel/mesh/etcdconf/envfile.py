@@ -27,7 +27,7 @@ from msgspec import Struct
 from keel.mesh.etcd.ids import CLIENT_PORT, METRICS_PORT, client_url, member_name, peer_url
 from keel.mesh.etcdstate import RecordState
 from keel.ports.etcd import address_of_url
-from keel.spec.etcd_overrides import GATES, OWN_GATES_VALUE, SLOW_REQUEST
+from keel.spec.etcd_overrides import GATES, OWN_GATES_VALUE, QUOTA, SLOW_REQUEST
 from keel.spec.model import DEFAULT_ELECTION_MS, MIN_ELECTION_MS, Etcd, Switch
 from keel.values.types import LOCALHOST, parse_version
 
@@ -110,6 +110,7 @@ def render_env(settings: EtcdSettings) -> bytes:
         **_tls(),
         "ETCD_HEARTBEAT_INTERVAL": str(HEARTBEAT_MS),
         _ELECTION: str(settings.election_ms),
+        QUOTA: str(settings.quota_bytes),
         "ETCD_PRE_VOTE": "true",
         "ETCD_STRICT_RECONFIG_CHECK": "true",
         **_corruption_checks(settings),
@@ -120,9 +121,6 @@ def render_env(settings: EtcdSettings) -> bytes:
     }
     if settings.feature_gates:  # The drop-in has this setting under its name in earlier series.
         variables[SLOW_REQUEST] = SLOW_REQUEST_TIME
-    # The default quota is set in the drop-in, where `systemctl edit etcd` can override it.
-    if settings.quota_bytes != QUOTA_DEFAULT_BYTES:
-        variables["ETCD_QUOTA_BACKEND_BYTES"] = str(settings.quota_bytes)
     lines = ["# Written by keel from its state; a change here lasts until the next apply."]
     lines += [f"{name}={value}" for name, value in variables.items()]
     return ("\n".join(lines) + "\n").encode()
@@ -141,6 +139,12 @@ def options_of_env(env: bytes) -> Etcd:
         election_ms = DEFAULT_ELECTION_MS
     has_ipv4 = f"https://{IPV4_LISTENER}" in _value(env, _CLIENT_URLS).split(",")
     return Etcd(election_ms=election_ms, ipv4_loopback=Switch.ON if has_ipv4 else Switch.OFF)
+
+
+def quota_of_env(env: bytes) -> int | None:
+    """Return the quota in MB, or None if the value is missing or damaged."""
+    text = _value(env, QUOTA)
+    return int(text) >> 20 if re.fullmatch("[0-9]{1,19}", text) else None
 
 
 def needs_feature_gates(etcd_version: str | None, env: bytes) -> bool:

@@ -136,7 +136,7 @@ def _refuse_unsuitable(host: Host, own: Spec, change: Change) -> None:
     if change.setting == sharing.IPV4_RANGE:
         network = Network(wireguard=own.network.wireguard, ipv4_range=change.value)
         access_checks.refuse_unsuitable(host, replace(own, network=network))
-    elif change.setting in (sharing.IPV4_LOOPBACK, sharing.QUOTA):
+    elif change.setting == sharing.IPV4_LOOPBACK:
         for setting in spec_plan.make(host, parse.parse_spec(_edited(host, [change]))).settings:
             if setting.name == change.setting and isinstance(setting.obstacle, Refused):
                 raise setting.obstacle

@@ -264,7 +264,7 @@ def test_a_guard_killed_at_any_point_reaches_the_same_result_when_run_again(tmp_
 
 @dataclass
 class Listed:
-    """The part of an etcd client that is_awaited() and served_before() use."""
+    """The part of an etcd client that the start guard uses."""
 
     cluster_id: int = 0
     lists: tuple[EtcdMember, ...] = ()
@@ -275,6 +275,8 @@ class Listed:
         if self.broken or self.seconds > timeout_seconds:
             raise EtcdError(14, "no answer")
         return replace(LED, cluster_id=self.cluster_id, members=self.lists)
+
+    status = look
 
 
 def listed(names, *, started=""):

@@ -217,12 +217,12 @@ def test_a_missing_recovery_key_is_a_problem(tmp_path):
     assert problems == ["signer-unexported"]
 
 
-def test_too_little_memory_is_advice_until_the_quota_fits(world):
-    world.net.nodes["b"].machine.memory = 480 << 20
+def test_too_little_memory_for_the_quota_is_advice(world):
+    world.net.nodes["b"].machine.memory = 960 << 20
+    assert "memory-low" not in codes(world, "b")
+    add_to_spec(world, "b", "etcd: {quota_mb: 512}\n")
     finding = first(world, "b")
     assert (finding["code"], finding["is_advice"]) == ("memory-low", True)
-    add_to_spec(world, "b", "etcd: {quota_mb: 64}\n")
-    assert "memory-low" not in codes(world, "b")
 
 
 def test_a_kernel_that_cannot_close_connections_is_advice_until_the_hint_is_followed(world):

@@ -2,6 +2,8 @@
 
 import re
 
+from keel.places.unit_names import ETCD_UNIT
+from keel.values.record_types import replace
 from tests.flow.arranged import arranged
 from tests.flow.commands import document
 from tests.flow.growing import three_voters
@@ -34,10 +36,9 @@ def follow(world, hint, *, here=None):
 
 def edit_unit(world, name, megabytes):
     """Do what `systemctl edit etcd` does."""
-    line = f"Environment=ETCD_QUOTA_BACKEND_BYTES={megabytes * MB}" if megabytes else ""
-    override = world.host(name).paths.etcd_drop_in.with_name("override.conf")
-    override.parent.mkdir(parents=True, exist_ok=True)
-    override.write_text(f"[Service]\n{line}\n# Environment=ETCD_QUOTA_BACKEND_BYTES={MB}\n")
+    unit = world.net.nodes[name].units.unit(ETCD_UNIT)
+    entry = f"ETCD_QUOTA_BACKEND_BYTES={megabytes * MB}" if megabytes else ""
+    unit.runs = replace(unit.runs, environment=entry)
 
 
 def running(world, name):

@@ -16,7 +16,7 @@ from keel.mesh.membership.records import PORT_CERTIFICATE, QUOTA
 from keel.mesh.node import store
 from keel.mesh.recovery import files as recovery_files
 from keel.ports.etcd import Transfers
-from keel.results.errors import EtcdError, PeerError, Refused
+from keel.results.errors import EtcdError, PeerError
 from keel.results.outcome import Result
 from keel.values.record_types import replace
 from tests.fakes.etcd import UNIT
@@ -25,20 +25,21 @@ from tests.flow.commands import document
 from tests.flow.etcd.backup.restore_kit import fill, live_on, refusal as refused_restore, snapshot
 from tests.flow.etcd.cluster.member_replacement_kit import lose, recover
 from tests.flow.etcd.local.test_data_copy import copy_database, hold_start, starts, touch
-from tests.flow.etcd.quota_kit import MB, apply, running, with_large_quota, write
+from tests.flow.etcd.quota_kit import MB, apply, running, with_large_quota
 from tests.flow.etcd.timeout_kit import time_out
 from tests.flow.growing import off, three_voters
-from tests.flow.monitoring.warning_causes_kit import hint_of
-from tests.raises import raises
 
 
 @arranged
 def c_has_a_smaller_quota(scratch):
-    world = three_voters(scratch)
-    apply(world, "c", "quota_mb: 256")
-    apply(world, "ab", "quota_mb: 512")
+    """No spec has the quota of 512 MB any more, and no etcd has restarted since."""
+    world = with_large_quota(scratch)
+    world.etcd.used = 272 * MB
+    apply(world, "abc", "")
+    world.etcd.used = 100 * MB
     world.timers(*"abc", rounds=2)
     off(world, "c")
+    assert quota.installed(world.host("c")) == 256
     world.etcd.lead("a")
     return world
 
@@ -53,47 +54,37 @@ def test_the_roster_has_the_quotas_that_etcd_does_not_report(smaller, used_mb):
     smaller.etcd.used = used_mb * MB
     time_out(smaller, "c", "quota", at="ab")
     smaller.boot("c")
-    assert "c" not in smaller.etcd.processes
-    assert "512" in hint_of(smaller, "c", "etcd-down")
+    assert running(smaller, "c") == 512
 
 
 def test_a_file_above_the_quota_outweighs_an_outdated_roster(three):
     three.etcd.quotas.update(a=512 * MB, b=512 * MB)
     three.etcd.used = 272 * MB
     time_out(three, "c", "quota", at="ab")
-    with raises(Refused, "quota-too-small"):
-        quota.refuse_start(three.host("c"), 256, [three.loaded(one).address for one in "ab"])
+    asked = [three.loaded(one).address for one in "ab"]
+    assert quota.for_this_start(three.host("c"), asked) == 384
 
 
-@pytest.mark.parametrize("late", ["a", "ab"])
-def test_a_start_with_a_smaller_quota_waits_for_the_leader(smaller, late):
-    end = time_out(smaller, "c", "status", at=late)
+@pytest.mark.parametrize(("late", "quota_mb"), [("", 256), ("b", 256), ("a", 512), ("ab", 512)])
+def test_a_quota_falls_only_with_the_size_of_the_leader(smaller, late, quota_mb):
+    time_out(smaller, "c", "status", at=late)
     smaller.boot("c")
-    assert "c" not in smaller.etcd.processes
-    end()
-    smaller.net.nodes["c"].units.start(UNIT)
-    assert running(smaller, "c") == 256
+    assert running(smaller, "c") == quota_mb
 
 
-def test_a_start_with_a_smaller_quota_asks_again_before_it_is_refused(smaller):
-    time_out(smaller, "c", "status", at="ab", count=2)
-    smaller.boot("c")
-    assert running(smaller, "c") == 256
-
-
-def test_a_refusal_counts_although_the_last_request_times_out(smaller):
+def test_the_quota_is_raised_although_the_members_refuse_the_requests(smaller):
     smaller.etcd.used = 272 * MB
     smaller.net.nodes["c"].clock.wrong_by = timedelta(minutes=20)
     smaller.net.lose("request", source="c", count=1000, skip=6)
     smaller.boot("c")
-    assert "c" not in smaller.etcd.processes
+    assert running(smaller, "c") == 512
 
 
 def test_a_start_that_the_quorum_needs_waits_for_no_answer(smaller):
     off(smaller, "a")
     time_out(smaller, "c", "status", "quota", at="b")
     smaller.boot("c")
-    assert running(smaller, "c") == 256
+    assert running(smaller, "c") == 512
 
 
 def test_a_start_with_the_same_quota_waits_for_no_answer(three):
@@ -101,18 +92,6 @@ def test_a_start_with_the_same_quota_waits_for_no_answer(three):
     time_out(three, "c", "status", "quota", at="ab")
     three.boot("c")
     assert running(three, "c") == 256
-
-
-@pytest.mark.parametrize("line", ["spec apply", "mesh etcd restart"])
-def test_a_quota_is_not_lowered_without_the_size_of_the_leader(large, line):
-    large.etcd.lead("a")
-    write(large, "b", "quota_mb: 256")
-    large.timers("b")
-    end = time_out(large, "b", "status", at="a")
-    status, refusal = document(large, "b", line)
-    assert (status, refusal.get("rule"), running(large, "b")) == (3, "quota-unchecked", 512)
-    end()
-    assert (document(large, "b", line)[0], running(large, "b")) == (0, 256)
 
 
 def test_defrag_is_refused_if_a_member_may_be_sending(three):
@@ -190,13 +169,10 @@ def test_a_restore_needs_the_free_space_of_every_serving_member(three):
     assert "c, which has not reported" in refused_restore(three, file)
 
 
-def test_a_recovery_needs_the_quota_but_not_the_version(large):
+def test_a_recovery_needs_neither_the_quota_nor_the_version(large):
     large.etcd.used = 272 * MB
     lose(large, "c")
     large.net.unanswered |= {("c", REPORT), ("c", QUOTA)}
-    with raises(Refused, "replace-quota-unchecked"):
-        recover(large, "c")
-    large.net.unanswered.remove(("c", QUOTA))
     assert document(large, "c", "mesh etcd recover")[0] == 0
 
 

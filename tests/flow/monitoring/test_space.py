@@ -130,10 +130,10 @@ def test_a_file_with_much_unused_space_asks_only_for_a_defragmentation(world, fi
 
 
 def test_every_member_names_the_member_whose_quota_is_nearly_reached(world):
-    apply(world, "c", "quota_mb: 64")
-    world.etcd.used = 55 * MB
+    apply(world, "ab", "quota_mb: 512")
+    world.etcd.used = 220 * MB
     (warning,) = warned(world, "a")
-    assert "85 % of the quota of c, which is only 64 MB" in warning["text"]
+    assert "85 % of the quota of c, which is only 256 MB" in warning["text"]
     follow(world, hint_of(world, "a", FILLS))
     assert [codes(world, name) for name in "abc"] == [[]] * 3
 

@@ -116,16 +116,6 @@ def test_an_edit_during_the_question_is_not_lost(world, edit, status):
     assert (HOOK in spec.read_text()) == (status == 0)
 
 
-def test_a_quota_that_cannot_hold_the_data_is_left_out(world):
-    run(world, "b", "spec copy a")
-    world.etcd.used = 100 << 20
-    spec = world.host("a").paths.spec
-    spec.write_text(spec.read_text().replace("quota_mb: 512", "quota_mb: 64"))
-    run(world, "b", "spec copy a")
-    assert "Left out of etcd.quota_mb: 64 MB is too small" in said(world, "b")
-    assert world.spec("b").etcd.quota_mb == 512
-
-
 def test_a_value_that_does_not_suit_this_machine_does_not_hold_the_others_back(world):
     lan = Link(
         name="lan0",

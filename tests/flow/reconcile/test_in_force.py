@@ -7,7 +7,7 @@ import pytest
 from keel.places.unit_names import ETCD_UNIT
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed
-from tests.flow.etcd.quota_kit import MB, apply, edit_unit, follow, running, with_large_quota, write
+from tests.flow.etcd.quota_kit import MB, apply, edit_unit, running, with_large_quota, write
 from tests.flow.growing import grow, three_voters
 from tests.flow.held import status_json
 
@@ -68,7 +68,7 @@ def test_an_edit_that_is_taken_back_needs_no_restart(world):
     world.timers("b")
     write(world, "b", "")
     steps = document(world, "b", "spec apply --dry-run")[1]["steps"]
-    assert [step["action"] for step in steps] == ["write-drop-in"]
+    assert [step["action"] for step in steps] == ["lay-files"]
 
 
 def test_the_status_names_a_network_setting_that_was_never_applied(world):
@@ -106,22 +106,40 @@ def test_a_taken_port_differs_although_no_restart_is_due(world):
     assert differences(world, "b") == {}
 
 
-def test_a_quota_that_apply_refuses_differs(large):
-    large.etcd.used = 272 * MB
-    write(large, "b", "quota_mb: 256")
-    large.timers("b")
-    now, wanted, obstacle = blocked(large, "b", "etcd.quota_mb")
-    assert (now, wanted) == ("512", "256")
-    follow(large, obstacle, here="b")
+@pytest.mark.parametrize(
+    ("others", "used_mb", "now", "reason"),
+    [
+        ("quota_mb: 512", 1, "512", "another member asks for 512 MB"),
+        ("", 272, "512", "the database may fill half"),
+        ("", 1, "256", "the quota is at least 256 MB"),
+    ],
+)
+def test_a_quota_without_effect_differs(large, others, used_mb, now, reason):
+    large.etcd.used = used_mb * MB
+    apply(large, "ac", others)
+    apply(large, "b", "quota_mb: 128")
+    found = blocked(large, "b", "etcd.quota_mb")
+    assert (found[:2], reason in found[2]) == ((now, "128"), True)
+    apply(large, "b", "")
     assert differences(large, "b") == {}
 
 
-def test_a_quota_that_the_unit_overrides_differs_until_etcd_runs_without_it(large):
-    edit_unit(large, "b", 1024)
+@pytest.mark.parametrize("edited", [100, 1024])
+def test_a_quota_in_the_unit_has_no_effect_and_differs_until_it_is_removed(large, edited):
+    edit_unit(large, "b", edited)
+    large.timers(*"abc", rounds=2)
+    large.net.nodes["b"].units.restart(ETCD_UNIT)
+    assert blocked(large, "b", "etcd.quota_mb")[:2] == ("512", "512")
+    assert quota_shown(large, "a") == (512, 512, "spec")
+    edit_unit(large, "b", None)
+    assert differences(large, "b") == {}
+
+
+def test_a_quota_that_a_hidden_file_overrides_differs_until_etcd_runs_without_it(large):
+    large.etcd.quotas["b"] = 1024 * MB
     large.net.nodes["b"].units.restart(ETCD_UNIT)
     assert blocked(large, "b", "etcd.quota_mb")[:2] == ("1024", "512")
-    edit_unit(large, "b", None)
-    assert blocked(large, "b", "etcd.quota_mb")[:2] == ("1024", "512")
+    large.etcd.quotas.clear()
     assert document(large, "b", "mesh etcd restart")[0] == 0
     assert differences(large, "b") == {}
 
@@ -136,12 +154,6 @@ def test_an_mtu_that_was_set_by_hand_and_in_the_spec_differs_until_it_is_applied
     assert document(world, "b", "spec apply")[0] == 0
     world.timers("b")
     assert (differences(world, "b"), node.wireguard.devices["keel0"].mtu) == ({}, 1300)
-
-
-def test_a_small_quota_is_not_inherited_and_ends_with_its_line(world):
-    apply(world, "abc", "quota_mb: 64")
-    apply(world, "c", "")
-    assert (quota_shown(world, "c"), differences(world, "c")) == ((256, 256, "default"), {})
 
 
 @pytest.mark.parametrize(("used", "shown"), [(1, (512, 256, "default")), (140, (512, 512, "data"))])
@@ -176,19 +188,3 @@ def test_the_largest_stated_quota_is_inherited(large):
     assert quota_shown(large, "c") == (512, 512, "members")
     apply(large, "a", "quota_mb: 1024")
     assert quota_shown(large, "c") == (512, 1024, "members")
-
-
-@pytest.mark.lives
-@pytest.mark.parametrize(("edited", "inherited"), [(2048, 2048), (16384, 8192)])
-def test_a_quota_from_systemctl_edit_is_inherited_until_it_is_deleted(world, edited, inherited):
-    for name in "ab":
-        edit_unit(world, name, edited)
-        world.net.nodes[name].units.restart(ETCD_UNIT)
-    for _ in range(2):  # By now, keel's own drop-in on a and b may have the same quota.
-        world.timers(*"abc", rounds=2)
-        apply(world, "c", "")
-        assert quota_shown(world, "c") == (inherited, inherited, "members")
-    for name in "ab":
-        edit_unit(world, name, None)
-    world.timers(*"abc", rounds=2)
-    assert quota_shown(world, "c") == (inherited, 256, "default")

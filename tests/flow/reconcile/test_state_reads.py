@@ -66,10 +66,8 @@ TEND = {
     "twice, the newest snapshot must be from this mesh": "snapshot-note cluster.json " * 2,
     "the link to the database, which is checked and renewed, has the attempt": "cluster.json " * 2,
     "a program's command that this pass has begun needs the fast timer": "program-turn.json",
-    "the installed quota determines the wanted drop-in": "50-keel.conf",
 }
 STATUS = {
-    "the installed quota determines the wanted drop-in again": "50-keel.conf",
     "the warnings about the disk and about the quota use the sample": "space-sample.json " * 2,
     "the sample's quota is valid only for the same run of etcd": "etcd-loaded.json",
     "status reads it on both sides of its ping": "window.json cluster.json",
@@ -80,7 +78,7 @@ LOCAL_ETCD = {
     "the status queries etcd again": "etcd-worked.json",
     "status observes etcd after the steps": "marker.json 50-keel.conf etcd-loaded.json lived",
     "the step and the status both need the running quota": "space-sample.json",
-    "the step and the status both choose the next quota": "etcd-outgrown.json",
+    "the step and the status both choose the next quota": "space-sample.json",
     "the status counts the recent elections, and judges a failed delivery": "alerts.json " * 2,
     "status reports what the step `updates` recorded": "etcd-package.json",
     "both the disk's age and status depend on a clone": "self-signed.json",
@@ -88,8 +86,8 @@ LOCAL_ETCD = {
 UNAPPLIED = {
     "the advice about unapplied edits reads the spec as `keel diff` does": "spec.yaml .spec.json",
     "that advice compares etcd's wanted and loaded settings": "50-keel.conf etcd-loaded.json",
-    "the wanted quota depends on the data": "etcd-outgrown.json space-sample.json",
-    "the table of settings has the wanted quota too": "etcd-outgrown.json space-sample.json",
+    "the wanted quota may be the running one": "space-sample.json " * 2,
+    "the table of settings has the wanted quota too, and its source": "space-sample.json " * 2,
     "that table has the values in force": "etcd-loaded.json space-sample.json",
 }
 SYNC = {

@@ -10,7 +10,7 @@ Invariants:
 (K2) The quotas are checked before any transaction is sent. A request that exceeds a quota raises
      etcd's alarm, even if the request is not executed.
 (K3) A member that may be running is always checked. Only a member whose etcd and keel both do not
-     respond is left out, because it must not block the restore. Its start guard checks its quota.
+     respond is left out, because it must not block the restore. Its start guard raises its quota.
 """
 
 from collections.abc import Collection, Mapping

@@ -15,7 +15,7 @@ Invariants:
   leader appears, the member is not part of a quorum and needs no consent. Nor does a learner. Nor
   does an etcd that is down: its unit is not active, or it keeps refusing connections.
 * etcd is never stopped for a restart if the start guard would refuse the start because of this
-  node's files, unit, address or quota.
+  node's files, unit or address.
 * (S3) An etcd whose requests time out, or which rejects keel, may be serving. So it needs the same
   consent as a voter with a leader. Only the operator may declare that such an etcd hangs.
 * (S4) `keel mesh etcd restart` only waits for an etcd that is still starting. Otherwise a script

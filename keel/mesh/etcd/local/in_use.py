@@ -9,7 +9,7 @@ from keel.mesh.membership.members import quota_of
 from keel.mesh.node import store
 from keel.ports import Host
 from keel.results.errors import EtcdError
-from keel.spec.model import DEFAULT_ELECTION_MS
+from keel.spec.model import DEFAULT_ELECTION_MS, MAX_QUOTA_MB
 from keel.values.record_types import StateRecord
 
 ASK_SECONDS = 3.0  # Short, because an etcd that hangs delays a start by this time.
@@ -31,7 +31,7 @@ def loaded_settings(host: Host) -> Loaded | None:
 
 
 def quota_mb(host: Host, address: IPv6Address) -> int | None:
-    """Return the quota of the etcd at `address`, or None if that etcd has none.
+    """Return the quota of the etcd at `address`. An etcd without a limit has the largest quota.
 
     If that etcd does not respond, return the quota that its member has announced. ::1 has no such
     member.
@@ -42,4 +42,4 @@ def quota_mb(host: Host, address: IPv6Address) -> int | None:
         node = store.load(host)
         member = node.view.by_address(address) if node else None
         return quota_of(member) if member else None
-    return max(1, quota >> 20) if quota else None
+    return max(1, quota >> 20) if quota else MAX_QUOTA_MB

@@ -8,6 +8,9 @@ from os.path import realpath
 from keel.ports import Host, UnitRuns
 from keel.spec import etcd_overrides, unit_environment
 from keel.spec.unit_environment import Environment
+from keel.values.record_types import replace
+
+KEELS_FILE = f"/etc/etcd/keel/{etcd_overrides.ENV_FILE}"
 
 
 def environment_of(host: Host, runs: UnitRuns) -> Environment:
@@ -26,6 +29,13 @@ def limits_slow_requests(host: Host, runs: UnitRuns) -> bool:
     """
     variables = environment_of(host, runs).variables
     return etcd_overrides.limits_slow_requests(runs, variables, _etcd_env(host))
+
+
+def has_quota(host: Host, runs: UnitRuns) -> bool:
+    """Whether the unit sets a quota outside etcd.env."""
+    others = [one for one in runs.environment_files if one[0] != KEELS_FILE]
+    runs = replace(runs, environment_files=tuple(others))
+    return etcd_overrides.QUOTA in environment_of(host, runs).variables
 
 
 def without_effect(host: Host, runs: UnitRuns) -> tuple[str, ...]:

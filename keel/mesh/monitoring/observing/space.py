@@ -6,11 +6,13 @@ record, so every member can warn, and the status needs no request for that.
 
 from pathlib import Path
 
-from keel.mesh.etcd.local import in_use
+from keel.mesh.etcd.local import in_use, unit_settings
 from keel.mesh.node import space_sample, store
 from keel.mesh.node.space_sample import Sample
 from keel.mesh.node.store import Node
+from keel.places.unit_names import ETCD_UNIT
 from keel.ports import Host
+from keel.spec.model import DEFAULT_QUOTA_MB
 from keel.values.types import LOCALHOST
 
 RECORD_BYTES = 1 << 20
@@ -28,11 +30,18 @@ def sample(host: Host, node: Node) -> bool:
     last = space_sample.load(host, node.me)
     quota_mb, invocation = _quota(host, last)
     low_disk = low_directory(host, was_low=last.low_disk) is not None
+    can_fall = quota_mb is not None and quota_mb > DEFAULT_QUOTA_MB
     new = Sample(
-        quota_mb=quota_mb, invocation=invocation, low_disk=low_disk, replay_mb=_replay_mb(host)
+        quota_mb=quota_mb,
+        invocation=invocation,
+        keeps_quota=can_fall and unit_settings.has_quota(host, host.units.state(ETCD_UNIT).runs),
+        low_disk=low_disk,
+        replay_mb=_replay_mb(host),
     )
     if new != last:
         store.save_optional(host, host.paths.space_sample, new)
+    if can_fall and new.keeps_quota != last.keeps_quota:
+        return True
     return (new.announced_quota_mb, new.low_disk) != (last.announced_quota_mb, last.low_disk)
 
 

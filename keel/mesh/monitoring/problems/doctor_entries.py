@@ -55,8 +55,8 @@ ENTRIES: Mapping[Code, Entry] = {
     ),
     Code.MEMORY_LOW: advice(
         "this node has too little memory for a full etcd database",
-        "add memory. Or lower etcd.quota_mb in /etc/keel/spec.yaml on every voter, but not below"
-        " the size of the database, and run `keel spec apply` there",
+        "add memory. Or lower etcd.quota_mb in /etc/keel/spec.yaml on every member, and run"
+        " `keel spec apply` there. The quota cannot be lower than 256 MB",
         topic=Topic.MEMORY,
     ),
     Code.SOCKETS_KEPT: advice(

@@ -1,21 +1,27 @@
-"""No member's quota stops the cluster: not at a join, a recovery, a restart or an edit."""
+"""The cluster has one quota. No member's setting stops the writes: not at a join, a recovery, a
+restart or an upgrade."""
 
 import re
 import shutil
 
 import pytest
 
+from keel.mesh.channel import rpc
+from keel.mesh.etcd.cluster.newcomer import QuotaAnswer
 from keel.mesh.etcd.local import quota
+from keel.mesh.etcdconf import ENV_FILE
+from keel.mesh.etcdmsg import Ask
 from keel.mesh.membership.members import quota_of
-from keel.mesh.node import space_sample, unit_quota
+from keel.mesh.membership.records import QUOTA
+from keel.mesh.node import space_sample
 from keel.places.unit_names import ETCD_UNIT
-from keel.results.errors import EtcdError, Refused
+from keel.results.errors import EtcdError
 from keel.values.record_types import replace
 from keel.values.types import LOCALHOST
-from tests.flow.arranged import given
-from tests.flow.commands import document
-from tests.flow.etcd.quota_kit import MB, apply, follow, running, with_large_quota, write
-from tests.flow.growing import grow, learners, off, three_voters, voters
+from tests.flow.arranged import arranged, given
+from tests.flow.commands import document, typed
+from tests.flow.etcd.quota_kit import MB, apply, edit_unit, follow, running, with_large_quota, write
+from tests.flow.growing import grow, off, three_voters, voters
 from tests.flow.held import codes, status_json
 from tests.flow.monitoring.warning_causes_kit import hint_of, type_hint
 
@@ -72,24 +78,21 @@ def test_a_new_member_learns_a_quota_that_no_member_announces(world):
 
 
 @pytest.mark.lives
-def test_a_node_whose_quota_cannot_hold_the_data_is_not_added(world):
+def test_a_new_member_with_a_smaller_quota_takes_the_cluster_s_quota(world):
     write(world, "d", "quota_mb: 256")
     join_d(world)
-    assert (voters(world), learners(world), accepts_writes(world)) == ("abc", [], True)
-    follow(world, hint_of(world, "d", "etcd-waits"))
-    grow(world, *"abcd")
-    assert accepts_writes(world)
+    assert (voters(world), running(world, "d"), accepts_writes(world)) == ("abcd", 512, True)
 
 
-def test_a_recovery_is_refused_until_the_quota_holds_the_data(world):
-    lose_data(world, "c")
-    write(world, "c", "quota_mb: 128")
-    assert "otherwise set etcd.quota_mb to 512" in hint_of(world, "c", "etcd-down").lower()
-    status, refusal = document(world, "c", "mesh etcd recover")
-    assert (status, refusal["rule"], voters(world)) == (3, "replace-quota-too-small", "abc")
-    write(world, "c", "")
-    assert document(world, "c", "mesh etcd recover")[0] == 0
+def recover(world, name):
+    lose_data(world, name)
+    assert document(world, name, "mesh etcd recover")[0] == 0
     grow(world, *"abc")
+
+
+def test_a_recovered_member_with_a_smaller_quota_takes_the_cluster_s_quota(world):
+    write(world, "c", "quota_mb: 128")
+    recover(world, "c")
     assert (running(world, "c"), accepts_writes(world)) == (512, True)
 
 
@@ -113,28 +116,34 @@ def test_a_young_cluster_s_log_must_fit_although_the_database_is_small(tmp_path,
     assert status == 0, result
 
 
-def test_a_quota_that_is_too_small_is_refused_and_never_reaches_etcd(world):
-    write(world, "b", "quota_mb: 256")
-    for line in ("spec check", "spec apply"):
-        status, refusal = document(world, "b", line)
-        assert (status, refusal["rule"]) == (3, "quota-too-small")
-    world.timers("b")
+def restart(world, names):
+    for name in names:
+        world.net.nodes[name].units.restart(ETCD_UNIT)
+        world.settle()
+
+
+def quotas(world, names="abc"):
+    return [running(world, name) for name in names]
+
+
+@pytest.mark.lives
+def test_one_spec_raises_the_quota_of_all_members_and_lowers_it_again(tmp_path):
+    world = three_voters(tmp_path)
+    for options, quota_mb in (("quota_mb: 1024", 1024), ("quota_mb: 300", 300), ("", 256)):
+        apply(world, "b", options)
+        world.timers(*"abc")
+        apply(world, "ac", "")
+        assert quotas(world) == [quota_mb] * 3
+
+
+def test_a_quota_that_the_data_would_half_fill_never_reaches_etcd(world):
+    world.etcd.used = 129 * MB
+    apply(world, "abc", "quota_mb: 256")
+    world.timers(*"abc", rounds=2)
     world.off("b")
     world.boot("b")
     world.timers("b")
-    assert (running(world, "b"), accepts_writes(world)) == (512, True)
-    follow(world, hint_of(world, "b", "etcd-setting-ignored"), here="b")
-    assert codes(world, "b") == []
-
-
-@pytest.mark.parametrize("line", ["spec check", "spec apply", "mesh etcd restart"])
-def test_a_member_that_lags_is_not_stopped_for_a_quota_that_only_its_own_file_fits(world, line):
-    world.etcd.used = 100 * MB
-    world.etcd.free.update(a=172 * MB, c=172 * MB)
-    write(world, "b", "quota_mb: 256")
-    world.timers("b")
-    status, refusal = document(world, "b", line)
-    assert (status, refusal.get("rule"), running(world, "b")) == (3, "quota-too-small", 512)
+    assert (quotas(world), codes(world, "b")) == ([512] * 3, [])
 
 
 def test_the_start_guard_does_not_trust_the_small_file_of_a_follower(world):
@@ -143,32 +152,136 @@ def test_the_start_guard_does_not_trust_the_small_file_of_a_follower(world):
     statuses = {name: host.etcd_at(address).status() for name, address in addresses.items()}
     [leader] = [name for name, one in statuses.items() if one.member_id == one.leader]
     starting, lagging = (name for name in "abc" if name != leader)
-    world.etcd.used = 100 * MB
-    world.etcd.free[leader] = 172 * MB
-    with pytest.raises(Refused, match="cannot hold the cluster's database of 272 MB"):
-        quota.refuse_start(world.host(starting), 256, [addresses[lagging], addresses[leader]])
-
-
-def test_a_removed_setting_keeps_the_cluster_s_quota(world):
     apply(world, "abc", "")
     world.timers(*"abc", rounds=2)
-    assert [unit_quota.installed(world.host(name)) for name in "abc"] == [512] * 3
+    world.etcd.used = 100 * MB
+    world.etcd.free[leader] = 172 * MB
+    install_env(world, starting, 256)
+    assert quota.for_this_start(world.host(starting), [addresses[lagging]]) == 512
+    asked = [addresses[lagging], addresses[leader]]
+    assert quota.for_this_start(world.host(starting), asked) == 512
+    world.etcd.free.clear()
+    assert quota.for_this_start(world.host(starting), asked) == 256
+
+
+def install_env(world, name, megabytes):
+    """Without a quota, the file is that of an earlier release."""
+    env = world.host(name).paths.etcd_config / ENV_FILE
+    line = f"ETCD_QUOTA_BACKEND_BYTES={megabytes * MB}\n" if megabytes else ""
+    env.write_text(re.sub(r"ETCD_QUOTA_BACKEND_BYTES=.*\n", line, env.read_text()))
 
 
 def test_a_lower_quota_is_withdrawn_if_the_database_grows_before_the_restart(world):
-    write(world, "b", "quota_mb: 400")
+    world.etcd.used = 100 * MB
+    for name in "abc":
+        write(world, name, "quota_mb: 400")
+    world.timers(*"abc", rounds=2)
+    assert quota.installed(world.host("b")) == 400
+    world.etcd.used = 200 * MB
     world.timers("b")
-    assert unit_quota.installed(world.host("b")) == 400
-    world.etcd.used = 400 * MB
-    world.timers("b")
-    assert unit_quota.installed(world.host("b")) == 512
+    assert quota.installed(world.host("b")) == 512
+
+
+@arranged
+def without_the_member_that_asked(scratch):
+    """Only the spec of d had the quota that the data needs."""
+    world = three_voters(scratch)
+    write(world, "d", "quota_mb: 512")
+    join_d(world)
+    apply(world, "abc", "")
+    world.etcd.used = 272 * MB
+    assert document(world, "d", "mesh leave --yes")[0] == 0
+    world.timers(*"abc", seconds=7.0, rounds=3)
+    assert quota.of_cluster(world.host("b"), world.loaded("b"), world.spec("b")) == 256
+    return world
+
+
+orphaned = given(without_the_member_that_asked)
+
+
+@pytest.mark.lives
+@pytest.mark.parametrize("event", ["restart", "power cut", "recovery", "join"])
+def test_the_quota_outlasts_the_member_that_asked_for_it(orphaned, event):
+    if event == "restart":
+        restart(orphaned, "abc")
+    elif event == "power cut":
+        for step in (orphaned.off, orphaned.boot):
+            for name in "abc":
+                step(name)
+    elif event == "recovery":
+        recover(orphaned, "c")
+    else:
+        orphaned.admit("e")
+        grow(orphaned, *"abce")
+    orphaned.timers(*"abc", seconds=7.0, rounds=2)
+    assert (set(quotas(orphaned, voters(orphaned))), accepts_writes(orphaned)) == ({512}, True)
+
+
+def test_a_signer_of_the_previous_release_is_told_the_quota_that_the_data_needs(orphaned):
+    write(orphaned, "c", "quota_mb: 128")
+    host, node = orphaned.host("a"), orphaned.loaded("a")
+    asked = node.view.by_address(orphaned.loaded("c").address)
+    assert rpc.call(host, node, asked, QUOTA, Ask(), QuotaAnswer).body.quota_mb == 512
+
+
+def upgraded_with_drop_ins(scratch, used_mb, **drop_ins):
+    """Every etcd runs as an earlier release has started it, and no spec has a quota."""
+    world = three_voters(scratch)
+    for name, megabytes in drop_ins.items():
+        edit_unit(world, name, megabytes)
+    for name in "abc":
+        inherited = max(256, *drop_ins.values())
+        world.etcd.processes[name].quota = drop_ins.get(name, inherited) * MB
+        world.host(name).paths.space_sample.unlink()
+        install_env(world, name, None)
+        world.sync(name)
+    world.etcd.used = used_mb * MB
+    return world
+
+
+@pytest.mark.lives
+@pytest.mark.parametrize("used_mb", [1, 300])
+def test_a_larger_quota_from_systemctl_edit_outlasts_the_upgrade(tmp_path, used_mb):
+    world = upgraded_with_drop_ins(tmp_path, used_mb, b=2048)
+    restart(world, "a")  # No pass has run yet.
+    world.timers(*"abc", rounds=2)
+    restart(world, "abc")
+    assert quotas(world) == [2048] * 3
+    recover(world, "c")
+    assert running(world, "c") == 2048
+    world.off("b")
+    world.boot("b")
+    world.timers(*"abc", rounds=2)
+    assert (quotas(world), quota.installed(world.host("a"))) == ([2048] * 3, 2048)
+
+
+@pytest.mark.lives
+def test_the_quota_falls_once_the_drop_in_is_removed(tmp_path):
+    world = upgraded_with_drop_ins(tmp_path, 1, b=2048)
+    world.timers(*"abc", rounds=2)
+    assert "set etcd.quota_mb to 2048" in typed(world, "b", "diff")[2][-1]
+    edit_unit(world, "b", None)
+    world.timers(*"abc", rounds=2)
+    restart(world, "abc")
+    assert (quotas(world), typed(world, "b", "diff")[0]) == ([256] * 3, 0)
+
+
+def test_a_smaller_quota_from_systemctl_edit_ends_with_the_next_start(tmp_path):
+    world = upgraded_with_drop_ins(tmp_path, 1, a=1024, b=100)
+    off(world, "b")
+    world.etcd.used = 300 * MB
+    world.boot("b")
+    assert (running(world, "b"), accepts_writes(world)) == (1024, True)
 
 
 def outgrown_while_off(scratch, options):
     world = three_voters(scratch)
     apply(world, "c", options)
-    apply(world, "ab", "quota_mb: 512")
     off(world, "c")
+    for name in "ab":
+        write(world, name, "quota_mb: 512")
+    world.timers(*"ab")
+    restart(world, "ab")
     world.etcd.used = 272 * MB
     world.boot("c")
     assert accepts_writes(world)
@@ -177,36 +290,18 @@ def outgrown_while_off(scratch, options):
     return world
 
 
-def test_a_returning_member_takes_the_quota_that_the_data_needs(tmp_path):
-    assert running(outgrown_while_off(tmp_path, ""), "c") == 512
+@pytest.mark.parametrize("options", ["", "quota_mb: 256"])
+def test_a_returning_member_takes_the_quota_that_the_data_needs(tmp_path, options):
+    assert running(outgrown_while_off(tmp_path, options), "c") == 512
 
 
-@pytest.mark.lives
-def test_a_returning_member_with_a_small_quota_stays_down_and_names_the_setting(tmp_path):
-    world = outgrown_while_off(tmp_path, "quota_mb: 256")
-    assert "c" not in world.etcd.processes
-    follow(world, hint_of(world, "c", "etcd-down"), here="c")
-    world.timers(*"abc", seconds=7.0, rounds=2)
-    assert (running(world, "c"), codes(world, "c")) == (512, [])
-
-
-def test_no_hint_names_a_quota_that_is_nearly_full_too(tmp_path):
+def test_a_nearly_full_database_raises_no_quota_by_itself(tmp_path):
     world = three_voters(tmp_path)
-    apply(world, "c", "quota_mb: 128")
-    off(world, "c")
     world.etcd.used = 245 * MB
+    world.timers(*"abc")
+    restart(world, "abc")
+    assert quotas(world) == [256] * 3
     assert hint_of(world, "a", "etcd-fills").startswith("delete keys")
-    world.boot("c")
-    assert "set etcd.quota_mb to 320 " in hint_of(world, "c", "etcd-down")
-
-
-def test_a_returning_member_is_judged_by_the_whole_file_that_it_may_get(tmp_path):
-    world = three_voters(tmp_path)
-    apply(world, "ab", "quota_mb: 512")
-    off(world, "c")
-    world.etcd.used, world.etcd.free = 200 * MB, dict.fromkeys("ab", 150 * MB)
-    world.boot("c")
-    assert "c" not in world.etcd.processes or running(world, "c") == 512
 
 
 def test_the_quota_of_a_silent_member_still_limits_the_data(tmp_path):
@@ -217,40 +312,26 @@ def test_the_quota_of_a_silent_member_still_limits_the_data(tmp_path):
     assert "on c, and run" in hint_of(world, "a", "etcd-fills")
 
 
-@pytest.mark.lives
-def test_a_member_that_the_quorum_needs_starts_with_any_quota(tmp_path):
-    world = outgrown_while_off(tmp_path, "quota_mb: 256")
-    off(world, "b")
-    assert running(world, "c") == 256
-
-
 def test_the_status_names_a_smaller_quota_until_the_hint_is_followed(tmp_path):
     world = three_voters(tmp_path)
     apply(world, "a", "quota_mb: 512")
     (advice,) = (one for one in status_json(world.host("b"))["advice"] if "quota" in one["code"])
     assert advice["code"] == "quota-differs"
     assert advice["text"].endswith("512 MB on a, 256 MB on b, 256 MB on c")
-    follow(world, advice["remedy"])
+    assert advice["remedy"].startswith("run `keel spec apply` on each member")
+    apply(world, "bc", "")
     assert "quota-differs" not in [one["code"] for one in status_json(world.host("b"))["advice"]]
 
 
-@pytest.mark.parametrize("name", ["c", pytest.param("d", marks=pytest.mark.lives)])
-def test_the_hint_names_the_voter_or_learner_whose_quota_has_stopped_the_cluster(tmp_path, name):
-    world = with_large_quota(tmp_path)
-    if name == "d":
-        world.etcd.catch_up_seconds = 1e9
-        write(world, "d", "quota_mb: 256")
-        join_d(world)
-    else:
-        apply(world, "c", "quota_mb: 256")
+def test_the_hint_names_the_member_that_still_runs_with_a_smaller_quota(tmp_path):
+    world = three_voters(tmp_path)
+    apply(world, "ab", "quota_mb: 512")
     world.etcd.used = 272 * MB
     assert not accepts_writes(world)
-    status, refusal = document(world, name, "mesh etcd restart")
-    assert (status, refusal["rule"]) == (3, "quota-too-small")
     _, refusal = document(world, "a", "mesh etcd defrag")
     hint = hint_of(world, "a", "etcd-full")
     for text in (hint, refusal["remedy"]):
-        assert re.match(f"set etcd.quota_mb to 512 in /etc/keel/spec.yaml on {name},", text)
+        assert re.match("set etcd.quota_mb to 512 in /etc/keel/spec.yaml on c,", text)
     follow(world, hint)
     type_hint(world, "a", "etcd-full", "mesh etcd defrag")
     assert accepts_writes(world)
@@ -281,10 +362,8 @@ def test_a_full_database_gets_a_larger_quota_while_a_voter_is_down(world):
     assert accepts_writes(world)
 
 
-def test_the_advice_on_memory_follows_the_quota_that_limits_the_cluster(tmp_path):
+def test_the_advice_on_memory_follows_the_cluster_s_quota(tmp_path):
     world = with_large_quota(tmp_path)
     world.net.nodes["c"].machine.memory = 480 * MB
     apply(world, "c", "")
     assert "etcd.quota_mb: 512 needs" in str(document(world, "c", "mesh doctor"))
-    apply(world, "a", "quota_mb: 64")
-    assert "memory-low" not in str(document(world, "c", "mesh doctor"))

@@ -176,12 +176,12 @@ def test_the_dry_run_of_apply_announces_the_restart_for_a_new_setting(world):
     spec = world.host("b").paths.spec
     spec.write_text(spec.read_text() + "etcd: {quota_mb: 300}\n")
     assert typed(world, "b", "spec apply --dry-run")[1].splitlines()[1:] == [
-        "  - write keel's drop-in for etcd.service",
+        "  - install etcd's settings and certificates in /etc/etcd/keel",
         "  - restart etcd with the new settings if no other voter objects",
     ]
     assert typed(world, "b", "spec apply")[1].splitlines() == [
         "Applied the spec. Completed steps:",
-        "  - write keel's drop-in for etcd.service",
+        "  - install etcd's settings and certificates in /etc/etcd/keel",
         "  - restart etcd with the new settings",
     ]
     assert typed(world, "b", "spec apply --dry-run")[1].endswith("There is nothing to do.")

@@ -11,7 +11,7 @@ from keel.spec.model import Etcd
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed
 from tests.flow.doctor.doctor_kit import diagnosis
-from tests.flow.etcd.quota_kit import write
+from tests.flow.etcd.quota_kit import running, write
 from tests.flow.growing import the_cluster, three_in_a_cluster
 from tests.flow.lifecycle.rotate_key_kit import kill, starts_push
 
@@ -126,7 +126,7 @@ def test_the_options_survive_a_broken_spec_and_a_reboot(world):
     world.off("b")
     world.boot("b")
     assert loaded(world, "b") == (1500, True)
-    assert world.host("b").paths.etcd_drop_in.read_text() == drop_in
+    assert (world.host("b").paths.etcd_drop_in.read_text(), running(world, "b")) == (drop_in, 512)
 
 
 @pytest.mark.parametrize("value", ["", "100", "1499", "9000", "1e3", "9" * 5000])

@@ -6,7 +6,7 @@ from functools import partial
 import pytest
 
 from keel.mesh.channel import exchange
-from keel.mesh.etcd.local import start_guard
+from keel.mesh.etcd.local import quota, start_guard
 from keel.mesh.etcdstate import files
 from keel.mesh.membership.records import RESET
 from keel.mesh.node import catch_up, self_record, store
@@ -269,8 +269,8 @@ def outgrow_quota(world, name, *, known_by):
 def test_only_a_slow_member_knows_that_the_quota_is_too_small(five, knowing):
     halt(five, "b")
     outgrow_quota(five, "b", known_by=knowing)
-    with raises(Refused, "quota-too-small"):
-        guard(five, "b")
+    guard(five, "b")
+    assert quota.installed(five.host("b")) == 512
 
 
 @arranged
@@ -293,8 +293,8 @@ def test_silent_members_cost_a_learner_one_timeout(learner, reached):
 
 def test_only_one_member_knows_that_the_quota_of_a_learner_is_too_small(learner):
     outgrow_quota(learner, "b", known_by="d")
-    with raises(Refused, "quota-too-small"):
-        guard(learner, "b")
+    guard(learner, "b")
+    assert quota.installed(learner.host("b")) == 512
 
 
 def test_only_one_member_knows_that_a_learner_has_lost_its_data(learner):
