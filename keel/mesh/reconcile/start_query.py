@@ -24,7 +24,6 @@ from itertools import cycle
 from keel.mesh.channel import broadcast, rpc, silence
 from keel.mesh.channel.messages import Answered
 from keel.mesh.etcd.cluster import reset_record
-from keel.mesh.etcd.local import fence
 from keel.mesh.etcd.local.start_guard import PeerReport
 from keel.mesh.etcdmsg import PROBE, PROBE_SECONDS, Probe, ProbeAnswer
 from keel.mesh.etcdstate import Stage
@@ -49,7 +48,6 @@ Replies = Mapping[Member, Answered[ProbeAnswer] | KeelError]
 
 def ask_members(host: Host, *, patient: bool = True) -> PeerReport:
     """This is the start guard's `PeerChecks.report`."""
-    fence.suspend(host)
     was_away = catch_up.is_behind(host)
     replies = _ask_until_answered(host, was_away=was_away, patient=patient)
     if was_away and not catch_up.is_behind(host):

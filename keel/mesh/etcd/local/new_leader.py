@@ -5,19 +5,19 @@ follower's etcd exits at the first heartbeat. A new leader remembers nothing, an
 again. No API shows what a leader remembers, so only that exit reveals the restore.
 """
 
-from collections.abc import Collection
 
 from keel.mesh.etcd.local import failure, log_reports
-from keel.mesh.membership.members import Member
+from keel.mesh.node import store
 from keel.ports import Host, UnitState
 from keel.results.errors import EtcdError
 
 
-def move_if_needed(host: Host, unit: UnitState, running: Collection[Member]) -> None:
+def move_if_needed(host: Host, unit: UnitState) -> None:
     """For the start guard. A leader without another serving voter steps down by itself."""
     if not failure.has_gone_back(host, unit):
         return
-    statuses = log_reports.statuses(host, running)
+    capable = [member for member in store.others(store.require(host)) if member.capable]
+    statuses = log_reports.statuses(host, capable)
     serving = {member: etcd for member, etcd in statuses.items() if etcd.leader}
     leaders = [member for member, etcd in serving.items() if etcd.leader == etcd.member_id]
     voters = [member for member, etcd in serving.items() if not (etcd.learner or member in leaders)]

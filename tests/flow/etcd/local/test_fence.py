@@ -295,7 +295,7 @@ def test_a_witness_on_another_machine_counts_but_does_not_start(gone_back):
     assert (inside(gone_back, "b"), inside(gone_back, "c"), serving(gone_back)) == ("a", "a", "")
 
 
-@pytest.mark.parametrize("fault", ["hangs", "is closed"])
+@pytest.mark.parametrize("fault", ["hangs", "is closed", "accepts nothing"])
 def test_a_copy_does_not_start_beside_a_broken_channel(three, fault):
     copy_disk(three, "a")
     die(three, "c")
@@ -476,7 +476,7 @@ def test_only_a_log_that_is_too_short_moves_the_leadership(three, output, leader
     assert leader_after_panic(three, output) == leader
 
 
-@pytest.mark.parametrize("fault", ["hangs", "is closed"])
+@pytest.mark.parametrize("fault", ["hangs", "is closed", "accepts nothing"])
 def test_a_leader_with_a_broken_channel_is_moved_too(three, fault):
     break_channel(three, "a", fault)
     assert leader_after_panic(three, PANIC) == "c"
