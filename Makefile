@@ -51,7 +51,7 @@ tour: ## show keel's commands on simulated machines
 	@$(TOUR_VENV)/bin/python -m tests.tour
 
 # These tests run whole nodes, read all sources, wait for real timeouts, or try thousands of inputs.
-NOT_UNIT := flow house entrypoints system lab page channel etcdclient database/search \
+NOT_UNIT := flow conventions entrypoints system lab page channel etcdclient database/search \
 	cli/test_odd_input.py cli/test_passphrase.py cli/test_said_commands.py spec/test_spellings.py
 
 .PHONY: unit
@@ -62,16 +62,16 @@ unit: venv ## run the fastest tests (about half a minute)
 test: venv ## run the quick unit, flow and documentation tests (about five minutes)
 	$(PY) -m pytest -n 2 --dist worksteal $(THIRD:%=--third=%) tests
 
-.PHONY: lives
-lives: venv ## run the flow tests that simulate hours of operation
-	$(PY) -m pytest -n 2 --dist worksteal -m lives tests
+.PHONY: test-hours
+test-hours: venv ## run the flow tests that simulate hours of operation
+	$(PY) -m pytest -n 2 --dist worksteal -m simulated_hours tests
 
 .PHONY: slow
 slow: venv ## kill every flow at a few of its effects, and simulate a year of operation
 	$(PY) -m pytest -n 2 --dist worksteal -m slow tests
 
 .PHONY: coverage
-coverage: venv ## run `test` and `lives`, and report line and branch coverage
+coverage: venv ## run `test` and `test-hours`, and report line and branch coverage
 	$(PY) -m pytest -n 2 --dist worksteal -m "$(ALL)" --cov --cov-branch --cov-config=tests/coveragerc \
 		--cov-report=term-missing:skip-covered tests
 
@@ -118,7 +118,7 @@ lint: venv ## check style, types, imports and spelling
 	$(VENV)/bin/mypy --ignore-missing-imports release/site/hooks.py
 	$(VENV)/bin/lint-imports --no-cache
 	$(VENV)/bin/codespell keel tests *.md $(wildcard netns docs ansible release/site)
-	$(PY) -m pytest -m tools tests/house
+	$(PY) -m pytest -m tools tests/conventions
 
 .PHONY: commands
 commands: venv ## generate docs/commands.md from the code

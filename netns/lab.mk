@@ -36,7 +36,7 @@ database-test: image-venv ## test backups, imports and repairs with real Postgre
 	$(PY) -m pytest netns/database
 
 .PHONY: image-test
-image-test: image-deps ## run `lives`, `slow` and `fuzz` with Debian 13's Python
+image-test: image-deps ## run `test-hours`, `slow` and `fuzz` with Debian 13's Python
 	netns/imagetest
 
 .PHONY: image-test-third
@@ -44,7 +44,7 @@ image-test-third: image-deps
 	netns/imagetest --third
 
 .PHONY: image-coverage
-image-coverage: image-deps ## run `test` and `lives` with Debian 13's Python, and check the coverage
+image-coverage: image-deps ## run `test` and `test-hours` with Debian 13's Python, and check the coverage
 	netns/imagetest --coverage
 
 .PHONY: lint-ansible

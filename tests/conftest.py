@@ -47,7 +47,7 @@ gc.set_threshold(50_000)
 library_caches.install()
 
 
-NOT_QUICK = frozenset({"lives", "programs", "slow", "fuzz", "long", "exhaustive"})
+NOT_QUICK = frozenset({"simulated_hours", "programs", "slow", "fuzz", "long", "exhaustive"})
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

@@ -8,7 +8,7 @@ from keel.mesh.lifecycle import adopt as adopt_flow
 from keel.mesh.lifecycle.adopt import ENDPOINTS, PORT, Usage
 from keel.mesh.membership.members import join_names
 from keel.mesh.node import spec_file, store
-from keel.mesh.wireguard.wgconf import FULL_PACKET
+from keel.mesh.wireguard.wg_config import FULL_PACKET
 from keel.ports import Host
 from keel.values.record_types import fields_of
 

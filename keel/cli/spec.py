@@ -8,7 +8,7 @@ from typing import Any
 
 from keel.cli import remove, render
 from keel.cli.command_types import NOTHING_TO_DO, Report, argument, changes, reads, report
-from keel.mesh.etcd.local import data_copy
+from keel.mesh.etcd.local import data_transfer
 from keel.mesh.node import hosts_file, pending_change, sandbox, spec_file, store
 from keel.mesh.reconcile import apply as apply_flow, diff as differences, settings_table, spec_plan
 from keel.mesh.reconcile.settings_table import Setting, Source
@@ -166,7 +166,7 @@ def report_applied(host: Host, done: Done[apply_flow.Applied]) -> Report:
         ]
     if done.value.restart_due:
         when = "`keel mesh etcd status` shows that all voters are healthy"
-        if any(wait.waiting_for == data_copy.END_OF_COPY for wait in done.value.left.waiting):
+        if any(wait.waiting_for == data_transfer.END_OF_COPY for wait in done.value.left.waiting):
             when = "the copy has ended"
         notes += [
             "etcd is still running with its previous settings",

@@ -8,8 +8,8 @@ from keel.cli.command_types import Report, argument, changes, flag, report
 from keel.mesh.membership import members
 from keel.mesh.membership.members import Member
 from keel.mesh.node import store
-from keel.mesh.reconcile import copy_settings
-from keel.mesh.reconcile.copy_settings import Proposal
+from keel.mesh.reconcile import shared_settings
+from keel.mesh.reconcile.shared_settings import Proposal
 from keel.ports import Host
 from keel.results.errors import Exit, KeelError, Refused
 from keel.spec.model import DirectoryCopy
@@ -42,7 +42,7 @@ def copy(host: Host, *, member: str, yes: bool, as_json: bool, exact: bool = Fal
     and then this command again.
     """
     source = members.find(store.require(host).view, member)
-    proposal = copy_settings.propose(host, source, exact=exact)
+    proposal = shared_settings.propose(host, source, exact=exact)
     if host.dry_run or not proposal.plan:
         _say(host, *_remarks(proposal))
     elif not _agrees(host, proposal, asks=may_ask(as_json) and not yes):
@@ -67,7 +67,7 @@ def after_join(host: Host, inviter: Member, *, asks: bool, is_repeated: bool) ->
     """
     later = f"hint: run `keel spec copy {inviter.display}` to copy the settings later"
     try:
-        proposal = copy_settings.propose(host, inviter)
+        proposal = shared_settings.propose(host, inviter)
         if not proposal.comparison.changes and not (is_repeated and proposal.plan):
             nothing = () if asks else (f"{inviter.display} has no further settings to copy",)
             return Report(notes=(*nothing, *_remarks(proposal)))
@@ -104,7 +104,7 @@ def _remarks(proposal: Proposal) -> Iterator[str]:
 
 def _copy(host: Host, proposal: Proposal) -> Report:
     name, comparison = proposal.source.display, proposal.comparison
-    done = copy_settings.copy(host, proposal)
+    done = shared_settings.copy(host, proposal)
     applied = spec_commands.report_applied(host, done)
     if comparison.changes:
         text = f"Copied the settings of {name}."

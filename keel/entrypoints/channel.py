@@ -16,9 +16,8 @@ from functools import partial
 from ipaddress import IPv6Address
 
 from keel.entrypoints.composition_root import compose
-from keel.mesh import etcd_hooks
+from keel.mesh import etcd_hooks, etcd_ids
 from keel.mesh.channel import worker_api
-from keel.mesh.etcd import ids as etcd_ids
 from keel.mesh.etcd.local import fence, leader_watch
 from keel.mesh.handlers import dispatch, worker
 from keel.mesh.node import spec_file, store

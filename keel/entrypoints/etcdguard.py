@@ -27,8 +27,8 @@ def run(paths: Paths | None = None) -> int:
     check = partial(guard, host, peers, invocation=invocation, environment=os.environ)
     allowed = run_with_repair(host, check)
     if allowed.needs_copy:
-        from keel.mesh.etcd.backup import held_copy  # Slow to import, and rarely needed.
+        from keel.mesh.etcd.backup import held_data  # Slow to import, and rarely needed.
 
-        held_copy.take_before_start(host)
+        held_data.take_before_start(host)
     sys.stderr.write(f"etcd may start: {allowed.why}\n")
     return 0

@@ -17,7 +17,7 @@ record's `extra` (keel.formats.codec). tests/state has the samples.
 | up to 0.3  | etcd-loaded.json has no time             | etcd's age is unknown                    |
 | up to 0.5  | a member has alerts, but no history      | `keel mesh log` shows the alerts instead |
 | up to 0.5  | an alert has no `incident`               | it is grouped like a new alert           |
-| up to 0.10 | the data's marker has no disk age        | the count is 0                           |
+| up to 0.10 | the data's marker has no disk counter    | the count is 0                           |
 | up to 0.11 | a snapshot's note has no `member`        | its cluster or its time shows its mesh   |
 | up to 0.11 | a mesh may have no recovery key          | the status asks for one: `add_key`       |
 | up to 0.11 | the roster has votes                     | they count: `membership.votes`           |

@@ -14,10 +14,10 @@ from keel.formats import codec
 from keel.mesh.etcd.ca import enrol, signing
 from keel.mesh.etcd.cluster import bootstrap
 from keel.mesh.etcd.local import service as local_etcd
-from keel.mesh.etcdmsg import Grant, savereceived
+from keel.mesh.etcdmsg import Grant, save_received
 from keel.mesh.etcdpki import certs, crls
 from keel.mesh.etcdpki.ledger import live_grant
-from keel.mesh.etcdstate import Stage, files, reservationfile
+from keel.mesh.etcdstate import Stage, files, reservation_file
 from keel.mesh.etcdstate.signer import signer_member, signer_of
 from keel.mesh.etcdstate.state import State
 from keel.mesh.handlers import etcd
@@ -55,7 +55,7 @@ def after_create(host: Host, spec: Spec, node: Node) -> tuple[str, ...]:
     if not self_record.is_capable(host, spec) or node.key != genesis.ed25519:
         return ()
     state = State(host, node)
-    if signer_of(state) not in (None, node.key) or reservationfile.load(host) is not None:
+    if signer_of(state) not in (None, node.key) or reservation_file.load(host) is not None:
         return ()
     if genesis.capability is not Capability.ETCD and len(node.view.members) > 1:
         # The founder could not run etcd at first. The other members must agree to its new role,
@@ -124,7 +124,7 @@ def enrolment(host: Host, spec: Spec, token: Token, identity: store.Identity) ->
             host.files.write(host.paths.pending_etcd_root(token.mesh), token.root.encode())
     else:
         _, key = files.request_key(host)
-    return savereceived.enrolment(host, token.mesh, identity.signing, key)
+    return save_received.enrolment(host, token.mesh, identity.signing, key)
 
 
 def before_confirmation(host: Host, spec: Spec, node: Node, part: EtcdPart) -> None:
@@ -176,10 +176,10 @@ def _store_answer(host: Host, joined: Joined) -> None:
         # The signer may already have sent a newer record of the same bootstrap.
         idle = files.load_cluster(host).stage is Stage.IDLE
         if part.cluster_record is not None and idle:
-            savereceived.store_record(host, joined.node, part.cluster_record)
+            save_received.store_record(host, joined.node, part.cluster_record)
 
 
 def _store_grant(host: Host, node: Node, raw: bytes) -> None:
     grant = codec.loads(Grant, raw, max_bytes=crls.MAX_CRL_BYTES)
     with store.locked(host):
-        savereceived.store_grant(host, node, grant, trusted=True)
+        save_received.store_grant(host, node, grant, trusted=True)

@@ -17,7 +17,7 @@ from collections.abc import Iterable, Mapping
 from ipaddress import IPv6Address
 from pathlib import Path
 
-from keel.mesh.etcd.ids import CLIENT_PORT, PEER_PORT
+from keel.mesh.etcd_ids import CLIENT_PORT, PEER_PORT
 from keel.places.paths import Paths
 from keel.places.unit_names import ETCD_UNIT
 from keel.ports import Files, Processes, Units

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from keel.mesh.etcd.errors import Cause, cause_of
+from keel.mesh.etcd_errors import Cause, cause_of
 from keel.places.paths import Paths
 from keel.ports import Clock, Processes, attempts
 from keel.ports.etcd import EtcdApi

@@ -16,7 +16,7 @@ from ipaddress import IPv4Address, IPv4Interface, IPv6Address, IPv6Interface, IP
 from pathlib import Path
 
 from keel.mesh.membership.key_pairs import wg_pair
-from keel.mesh.wireguard.wgconf import (
+from keel.mesh.wireguard.wg_config import (
     RELAYED_PACKET,
     LinkFacts,
     allowed_ips,

@@ -1,8 +1,9 @@
 """`netns/imagetest` runs tests with Debian 13's Python and packages.
 
 By default it runs the unit and flow tests that `make test` leaves out, and zlint on every kind of
-certificate and CRL. With --coverage it runs the quick tests and `lives` instead, and checks the
-line coverage of keel/mesh. Branch coverage doubles the time, and is left to `make coverage`.
+certificate and CRL. With --coverage it runs the quick tests and those of `make test-hours` instead,
+and checks the line coverage of keel/mesh. Branch coverage doubles the time, and is left to `make
+coverage`.
 """
 
 from __future__ import annotations
@@ -25,8 +26,8 @@ pytest="python3 -m pytest -n 2 --dist worksteal"
 """
 SLOWER_TESTS = """
 python3 -m tests.etcdpki.linters --out /tmp/pki-lint --need openssl zlint
-$pytest -m "not tools and (slow or fuzz or ((lives or programs) and not (long or exhaustive)))" \\
-    --durations=20 {options} tests
+not_quick="(simulated_hours or programs) and not (long or exhaustive)"
+$pytest -m "not tools and (slow or fuzz or ($not_quick))" --durations=20 {options} tests
 """
 COVERAGE = """
 COVERAGE_CORE=sysmon $pytest --cov --cov-config=tests/coveragerc \\

@@ -25,8 +25,8 @@ from typing import TypeVar
 from msgspec import structs
 
 from keel.entrypoints.composition_root import compose
-from keel.mesh.etcd.errors import GrpcCode
-from keel.mesh.etcd.ids import cluster_token
+from keel.mesh.etcd_errors import GrpcCode
+from keel.mesh.etcd_ids import cluster_token
 from keel.mesh.etcdclient import ClientFiles, GatewayClient
 from keel.mesh.etcdconf import DATA_DIR, LAID_DIR, EtcdSettings, render_env
 from keel.mesh.etcdpki import Credential, client_leaf, encode_credential, member_leaf

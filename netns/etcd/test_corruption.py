@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from keel.mesh.etcd.cluster import member_list
-from keel.mesh.etcd.errors import NAMELESS
-from keel.mesh.etcd.ids import member_id
 from keel.mesh.etcd.local import data_hash
+from keel.mesh.etcd_errors import NAMELESS
+from keel.mesh.etcd_ids import member_id
 from netns.etcd.cluster import TOKEN, Network, address, until
 from netns.etcd.test_membership import host
 

@@ -15,7 +15,7 @@ from msgspec import structs
 
 from keel.entrypoints.composition_root import compose
 from keel.mesh.etcd.backup import salvage
-from keel.mesh.etcd.ids import peer_url
+from keel.mesh.etcd_ids import peer_url
 from keel.mesh.etcdclient import GatewayClient
 from keel.mesh.etcdstate import RecordState
 from keel.places.paths import Paths

@@ -15,13 +15,13 @@ from keel.mesh.etcd.backup import raft_log
 from keel.mesh.etcd.cluster import learner_plan, member_list
 from keel.mesh.etcd.cluster.learner_plan import ScaleView
 from keel.mesh.etcd.cluster.quorum_policy import ClusterMember
-from keel.mesh.etcd.errors import GrpcCode
-from keel.mesh.etcd.ids import member_id
 from keel.mesh.etcd.local import start_guard
+from keel.mesh.etcd_errors import GrpcCode
+from keel.mesh.etcd_ids import member_id
 from keel.mesh.etcdclient import GatewayClient
 from keel.mesh.etcdmsg import ClusterRecord
 from keel.mesh.etcdstate import RecordState
-from keel.mesh.etcdstate.learnerlog import EtcdHealth, LearnerLog, PendingLearner
+from keel.mesh.etcdstate.learner_log import EtcdHealth, LearnerLog, PendingLearner
 from keel.ports import Host
 from keel.results.errors import EtcdError
 from keel.results.outcome import Waiting

@@ -12,9 +12,9 @@ from pathlib import Path
 
 import pytest
 
-from keel.mesh.etcd.errors import Cause, cause_of
-from keel.mesh.etcd.ids import bootstrap_cluster_id, member_id, member_name, peer_url
 from keel.mesh.etcd.local.start_guard import is_awaited
+from keel.mesh.etcd_errors import Cause, cause_of
+from keel.mesh.etcd_ids import bootstrap_cluster_id, member_id, member_name, peer_url
 from keel.mesh.etcdclient import GatewayClient, those_with_leader
 from keel.mesh.etcdconf import EtcdSettings, render_env
 from keel.mesh.etcdmsg import new_record

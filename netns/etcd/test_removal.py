@@ -15,13 +15,13 @@ import pytest
 from keel.mesh.etcd.cluster import member_list, quorum_policy
 from keel.mesh.etcd.cluster.member_list import MemberList
 from keel.mesh.etcd.cluster.quorum_policy import ClusterMember, QuorumImpact
-from keel.mesh.etcd.errors import GrpcCode
-from keel.mesh.etcd.ids import member_id
+from keel.mesh.etcd_errors import GrpcCode
+from keel.mesh.etcd_ids import member_id
 from keel.mesh.etcdclient import GatewayClient
 from keel.mesh.etcdpki.bundle import encode_bundle, parse_bundle
 from keel.mesh.etcdpki.certs import serial_of
 from keel.mesh.etcdpki.crls import Reason, Revoked, new_crl, read_crl
-from keel.mesh.etcdstate.learnerlog import EtcdHealth
+from keel.mesh.etcdstate.learner_log import EtcdHealth
 from keel.ports import Host
 from keel.results.errors import EtcdError, PkiRejected
 from keel.results.outcome import Waiting

@@ -16,8 +16,8 @@ from keel.mesh.etcd.backup import restore_batches, restore_checks
 from keel.mesh.etcd.backup.compare import Change
 from keel.mesh.etcd.backup.key_reader import NARROW, read_all
 from keel.mesh.etcd.backup.salvage import REVISION_BUMP
-from keel.mesh.etcd.errors import Cause, cause_of
-from keel.mesh.etcd.ids import member_name, peer_url
+from keel.mesh.etcd_errors import Cause, cause_of
+from keel.mesh.etcd_ids import member_name, peer_url
 from keel.mesh.etcdclient import GatewayClient
 from keel.places.paths import Paths
 from keel.ports.etcd import KeyValue

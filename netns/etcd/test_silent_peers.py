@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import subprocess
 
-from keel.mesh.etcdconf.envfile import SNAPSHOT_ENTRIES
+from keel.mesh.etcdconf.env_file import SNAPSHOT_ENTRIES
 from keel.mesh.wireguard import silent_peers
 from netns.etcd.cluster import Network, address, run, until
 

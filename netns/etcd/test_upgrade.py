@@ -10,8 +10,8 @@ from pathlib import Path
 
 from keel.mesh.etcd.cluster import member_list, upgrade
 from keel.mesh.etcd.cluster.defragmentation import Database
-from keel.mesh.etcd.errors import NAMELESS
 from keel.mesh.etcd.local import data_hash
+from keel.mesh.etcd_errors import NAMELESS
 from keel.mesh.etcdstate import RecordState
 from keel.results.errors import EtcdError
 from netns.etcd.cluster import Network, address, until

@@ -17,7 +17,7 @@ from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name, names
 from netns.scenario import Report
-from netns.steps import data_copy, etcdcluster, gone_back, hints
+from netns.steps import data_transfer, etcdcluster, gone_back, hints
 
 NAME = "etcd_diverged"
 LINK = "5ms,0ms,0%"
@@ -101,7 +101,7 @@ def while_switched_off_for_long(lab: Lab, report: Report) -> None:
     last = "off-for-long/last"
     away = partial(cut_power_after_write, lab, last)
     keys = gone_back.outvote(lab, A, (B, C), "off-for-long", away=away) | {last: "lost"}
-    data_copy.outrun_log(lab, report, B)
+    data_transfer.outrun_log(lab, report, B)
     revision = etcdcluster.query(lab, B, "get", "value")["header"]["revision"]
     etcdcluster.etcdctl(lab, B, "compaction", str(revision))
     lab.start(A)
@@ -123,7 +123,7 @@ def without_warning(lab: Lab, report: Report) -> None:
 
     gone_back.make_leader(lab, B)
     keys = gone_back.outvote(lab, A, (B, C), "unwarned", away=suspend)
-    data_copy.outrun_log(lab, report, B)
+    data_transfer.outrun_log(lab, report, B)
     report.expect(not gone_back.holds_copy(lab, A), "a has made no snapshot")
     before = databases_received(lab, A)
     lab.heal(A)

@@ -8,7 +8,7 @@ from netns.machines.lab import Lab, forget_snapshot
 from netns.network.topology import names
 from netns.scenario import Report
 from netns.steps import etcdcluster, fence, mesh, reboots
-from netns.steps.disk_ages import wait_for_count
+from netns.steps.disk_counters import wait_for_count
 
 NAME = "etcd_grown"
 LINK = "5ms,0ms,0%"

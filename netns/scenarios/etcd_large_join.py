@@ -11,7 +11,7 @@ from functools import partial
 from netns.machines.lab import Lab
 from netns.network.topology import Name, names
 from netns.scenario import SHORT, STANDARD, Report
-from netns.steps import data_copy, etcdcluster, mesh
+from netns.steps import data_transfer, etcdcluster, mesh
 
 NAME = "etcd_large_join"
 LINK = "125ms,12.5ms,1%"
@@ -28,22 +28,24 @@ def run(lab: Lab, report: Report) -> None:
     for name in EVERYONE:
         lab.set_link(name, SHORT)
     mesh.join_all(lab, (A, B, C))
-    data_copy.fill(lab, A, megabytes=MEGABYTES)
-    data_copy.outrun_log(lab, report, A)
+    data_transfer.fill(lab, A, megabytes=MEGABYTES)
+    data_transfer.outrun_log(lab, report, A)
     lab.exec(A, ["keel", "mesh", "etcd", "leader", A])
     for name in EVERYONE:
         lab.set_link(name, STANDARD)
 
-    term = data_copy.etcd_status(lab, A)["raftTerm"]
-    writer = data_copy.Rewriter(lab, B, per_second=5)
+    term = data_transfer.etcd_status(lab, A)["raftTerm"]
+    writer = data_transfer.Rewriter(lab, B, per_second=5)
     begun = time.monotonic()
     mesh.join(lab, D, mesh.invite(lab, A))
-    copy = data_copy.expect_shown(lab, report, at=A, member=D, source=A)
+    copy = data_transfer.expect_shown(lab, report, at=A, member=D, source=A)
     report.expect(copy["total_bytes"] >= MEGABYTES << 20, "the copy has the whole database")
     lab.wait(partial(etcdcluster.is_voter, lab, D), COPY_SECONDS, "d to be a voter")
     report.note(f"d votes {time.monotonic() - begun:.0f} s after its invite")
     writer.judge(report)
-    report.expect(data_copy.etcd_status(lab, A)["raftTerm"] == term, "etcd has held no election")
+    report.expect(
+        data_transfer.etcd_status(lab, A)["raftTerm"] == term, "etcd has held no election"
+    )
     etcdcluster.expect_one_cluster(lab, report, EVERYONE, "joined")
     turns_bbr_off(lab, report)
 

@@ -16,7 +16,7 @@ from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name, names
 from netns.scenario import SHORT, STANDARD, Report
 from netns.steps import etcdcluster, mesh
-from netns.steps.disk_ages import age_disks
+from netns.steps.disk_counters import age_disks
 from netns.steps.writer import Writer
 
 NAME = "etcd_life"

@@ -14,8 +14,8 @@ from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import names
 from netns.scenario import SHORT, STANDARD, Report
-from netns.steps import alerts, data_copy, etcdcluster, etcdoptions, hints, mesh
-from netns.steps.data_copy import NARROW
+from netns.steps import alerts, data_transfer, etcdcluster, etcdoptions, hints, mesh
+from netns.steps.data_transfer import NARROW
 
 NAME = "etcd_long_copy"
 LINK = "5ms,0ms,0%"
@@ -55,21 +55,21 @@ def run(lab: Lab, report: Report) -> None:
 
 def receives_the_log(lab: Lab, report: Report) -> None:
     lab.kill(C)
-    data_copy.fill(lab, A, megabytes=MEGABYTES)
+    data_transfer.fill(lab, A, megabytes=MEGABYTES)
     lab.set_link(C, replace(STANDARD, rate=1_000_000))
     lab.start(C)
-    data_copy.expect_shown(lab, report, at=C, member=C, source=A)
+    data_transfer.expect_shown(lab, report, at=C, member=C, source=A)
     lab.kill(C)
 
 
 def copies_for_long(lab: Lab, report: Report) -> None:
-    data_copy.outrun_log(lab, report, A)
+    data_transfer.outrun_log(lab, report, A)
     etcdcluster.etcdctl(lab, A, "defrag")  # Free pages would keep the file from growing.
-    writer = data_copy.Rewriter(lab, A, per_second=50)
+    writer = data_transfer.Rewriter(lab, A, per_second=50)
     lab.set_link(C, NARROW)
     lab.start(C)
     for name in (C, B):
-        data_copy.expect_shown(lab, report, at=name, member=C, source=A)
+        data_transfer.expect_shown(lab, report, at=name, member=C, source=A)
     start = unit(lab, "InvocationID")
     for command in ("recover", "restart"):
         done = lab.exec(C, [*ETCD, command], check=False)
@@ -116,11 +116,11 @@ def has_alerted(lab: Lab) -> bool:
 def ends_a_copy(lab: Lab, report: Report) -> None:
     """This time c keeps running, and misses the writes during an outage."""
     lab.cut(C)
-    data_copy.outrun_log(lab, report, A)
+    data_transfer.outrun_log(lab, report, A)
     lab.heal(C)
-    data_copy.expect_shown(lab, report, at=C, member=C, source=A)
+    data_transfer.expect_shown(lab, report, at=C, member=C, source=A)
     report.expect("etcd-down" not in hints.codes(lab, C), "c is not down")
-    data_copy.overfill(lab, A)
+    data_transfer.overfill(lab, A)
     full = hints.expect_raised(lab, report, A, "etcd-full")
     etcdcluster.etcdctl(lab, A, "del", "--prefix", "large/")
     refusal = json.loads(lab.exec(A, [*ETCD, "defrag", "--json"], check=False).stdout)
@@ -135,7 +135,7 @@ def ends_a_copy(lab: Lab, report: Report) -> None:
 
 
 def recovers(lab: Lab, report: Report) -> None:
-    data_copy.fill(lab, A, megabytes=2)
+    data_transfer.fill(lab, A, megabytes=2)
     etcdcluster.restart_around(lab, C, "rm -r /var/lib/keel-etcd/data")
     output = hints.on_terminal(lab, C, "keel mesh etcd recover")
     shows = "copying the data from a" in output and "has copied the data" in output

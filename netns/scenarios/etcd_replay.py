@@ -15,7 +15,7 @@ from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import names
 from netns.scenario import Report
 from netns.scenarios.etcd_quota import expect_no_failed_write, grow, size_of
-from netns.steps import data_copy, etcdcluster, etcdoptions, hints, mesh
+from netns.steps import data_transfer, etcdcluster, etcdoptions, hints, mesh
 from netns.steps.writer import Writer
 
 NAME = "etcd_replay"
@@ -67,21 +67,21 @@ def leave_b_behind(lab: Lab, report: Report) -> None:
         etcdcluster.wait_for_voters(lab, EVERYONE)
     lab.exec(A, ["keel", "mesh", "etcd", "leader", A])
     lab.kill(B)
-    data_copy.fill(lab, A, megabytes=DATA_MB)
-    data_copy.outrun_log(lab, report, A)
+    data_transfer.fill(lab, A, megabytes=DATA_MB)
+    data_transfer.outrun_log(lab, report, A)
     report.note(f"the file of a has {size_of(lab, A, 'dbSize') >> 20} MB")
 
 
 def refuses_defrag(lab: Lab, report: Report) -> None:
-    lab.set_link(B, data_copy.NARROW)
+    lab.set_link(B, data_transfer.NARROW)
     lab.start(B)
-    data_copy.expect_shown(lab, report, at=B, member=B, source=A)
+    data_transfer.expect_shown(lab, report, at=B, member=B, source=A)
     hint = hints.expect_raised(lab, report, A, "etcd-fills").hint
     report.expect(hint.startswith("pause the programs"), "a warns while it sends its database")
-    data_copy.overfill(lab, A)
+    data_transfer.overfill(lab, A)
     etcdcluster.etcdctl(lab, A, "del", "--prefix", "large/")
     # The lab limits each pair by itself. On a shared uplink, the copy would take half the rate.
-    lab.set_link(C, replace(data_copy.NARROW, rate=30_000))
+    lab.set_link(C, replace(data_transfer.NARROW, rate=30_000))
     command = hints.expect_raised(lab, report, C, "etcd-full").command("keel mesh etcd defrag")
     refusal = json.loads(lab.exec(C, [*command.split(), "--json"], check=False).stdout)
     report.expect(refusal.get("rule") == "space-copying", f"defrag on c is refused: {refusal}")

@@ -1,6 +1,6 @@
 """Voters go back to snapshots of their machines, and no acknowledged write is lost.
 
-b has joined as a learner. First one follower goes back by a minute, which no disk age shows, while
+b has joined as a learner. First one follower goes back by a minute, which no counter shows, while
 the leader stays. Then b and c go back, and boot together beside a. They do so again while a's etcd
 is stopped, so that a cannot win the election by chance. Next, a voter restarts beside a member with
 a broken channel. Then c goes back and boots alone, after a write that b has missed. Finally a is
@@ -14,7 +14,7 @@ from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name, names
 from netns.scenario import Report
 from netns.steps import etcdcluster, fence, gone_back, hints
-from netns.steps.disk_ages import age_disks, wait_for_count
+from netns.steps.disk_counters import age_disks, wait_for_count
 from netns.steps.leaders import leader_of
 
 NAME = "etcd_rollback"

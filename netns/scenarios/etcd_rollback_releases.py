@@ -10,7 +10,7 @@ from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name, names
 from netns.scenario import Report
 from netns.steps import etcdcluster, fence, releases
-from netns.steps.disk_ages import wait_for_count
+from netns.steps.disk_counters import wait_for_count
 
 NAME = "etcd_rollback_releases"
 LINK = "20ms,2ms,0%"

@@ -30,4 +30,4 @@ docs: $(MERMAID) $(DOCS_VENV)/done ## build the manual as a site in build/site, 
 .PHONY: docs-test
 docs-test: browser-deps ## build the site, and test it in headless Chromium
 	$(MAKE) docs
-	$(PY) -m pytest tests/house/site_in_browser.py
+	$(PY) -m pytest tests/conventions/site_in_browser.py

@@ -7,7 +7,7 @@ import pytest
 from keel.cli import command_reference, parser
 from keel.cli.command_tree import TREE
 from tests.cli.manual_kit import VERBS
-from tests.house.docs_kit import COMMANDS
+from tests.conventions.docs_kit import COMMANDS
 
 
 @pytest.mark.parametrize("columns", ["40", "200"])

@@ -2,7 +2,7 @@
 
 import runpy
 
-from tests.house.docs_kit import REPOSITORY
+from tests.conventions.docs_kit import REPOSITORY
 
 
 def filters(name):

@@ -4,7 +4,7 @@ import re
 
 import jinja2
 
-from tests.house.docs_kit import REPOSITORY
+from tests.conventions.docs_kit import REPOSITORY
 
 TEMPLATE = REPOSITORY / "ansible/roles/postgresql/templates/reservation.nft.j2"
 OF_CLIENT = {

@@ -4,8 +4,8 @@ import re
 
 import pytest
 
+from tests.conventions.docs_kit import REPOSITORY
 from tests.database.filters_kit import filters
-from tests.house.docs_kit import REPOSITORY
 
 FILTERS = filters("postgresql_settings")
 PREFIX = "fd00:1::/64"

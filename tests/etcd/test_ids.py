@@ -5,7 +5,7 @@ from ipaddress import IPv6Address
 
 import pytest
 
-from keel.mesh.etcd.ids import (
+from keel.mesh.etcd_ids import (
     bootstrap_cluster_id,
     client_url,
     cluster_token,

@@ -9,7 +9,7 @@ from ipaddress import IPv6Address
 import pytest
 
 from keel.mesh import etcdclient
-from keel.mesh.etcd.errors import NAMELESS, Cause, GrpcCode, cause_of, corrupt_members
+from keel.mesh.etcd_errors import NAMELESS, Cause, GrpcCode, cause_of, corrupt_members
 from keel.mesh.etcdclient import GatewayClient, those_with_leader
 from keel.mesh.etcdclient.answers import parse_transfers
 from keel.mesh.etcdclient.transport import MAX_ANSWER_BYTES

@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from keel.mesh.etcd.errors import GrpcCode
+from keel.mesh.etcd_errors import GrpcCode
 from keel.mesh.etcdclient.transport import MAX_ANSWER_BYTES
 from keel.results.errors import EtcdError
 from keel.system.clock import SystemClock

@@ -2,7 +2,7 @@
 
 import pytest
 
-from keel.mesh.etcd.errors import GrpcCode
+from keel.mesh.etcd_errors import GrpcCode
 from keel.results.errors import EtcdError
 from tests.cases import cases
 from tests.etcdclient.gateway import serve

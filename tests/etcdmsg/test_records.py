@@ -6,7 +6,7 @@ import pytest
 
 from keel.formats import codec
 from keel.mesh import etcdmsg
-from keel.mesh.etcdmsg.verifygrants import check_record, read_reset
+from keel.mesh.etcdmsg.verify_grants import check_record, read_reset
 from keel.mesh.etcdpki.certs import fingerprint
 from keel.mesh.etcdstate import Cluster, RecordState
 from keel.mesh.membership import dsse

@@ -6,7 +6,7 @@ import pytest
 
 from keel.mesh.etcd.ca.signing import MAX_UNEXPIRED, check_enrolment
 from keel.mesh.etcdmsg import KIND_CLUSTER, KIND_ENROLMENT, KIND_REVOCATION, Enrolment, seal_by_root
-from keel.mesh.etcdmsg.verifygrants import check_grant, check_record, check_signer
+from keel.mesh.etcdmsg.verify_grants import check_grant, check_record, check_signer
 from keel.mesh.etcdpki import new_request
 from keel.mesh.etcdpki.certs import (
     PublicKeyHash,

@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, ObjectIdentifier
 
-from keel.mesh.etcd.ids import member_name
+from keel.mesh.etcd_ids import member_name
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdpki.profile import CertificateKind
 from keel.values.types import LOCALHOST

@@ -10,7 +10,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
-from keel.mesh.etcd.ids import member_name
+from keel.mesh.etcd_ids import member_name
 from keel.mesh.etcdpki import certs
 from keel.results.errors import Internal, PkiRejected
 from keel.values.types import Secret

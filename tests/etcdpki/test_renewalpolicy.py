@@ -3,8 +3,8 @@
 from datetime import timedelta
 from ipaddress import IPv6Address
 
-from keel.mesh.etcdpki import renewalpolicy
-from keel.mesh.etcdpki.renewalpolicy import ChainView, Term
+from keel.mesh.etcdpki import renewal_policy
+from keel.mesh.etcdpki.renewal_policy import ChainView, Term
 from keel.values.record_types import replace
 from tests.cases import cases
 from tests.etcdpki import make as pki
@@ -43,8 +43,8 @@ def test_each_member_renews_at_a_different_time_within_the_allowed_range():
     {
         "before": (-SECOND, False, False),
         "its moment": (timedelta(), True, False),
-        "within a day": (renewalpolicy.LATE - SECOND, True, False),
-        "after a day": (renewalpolicy.LATE, True, True),
+        "within a day": (renewal_policy.LATE - SECOND, True, False),
+        "after a day": (renewal_policy.LATE, True, True),
     },
 )
 def test_a_renewal_is_due_at_its_time_and_late_a_day_afterwards(moment, due, late):

@@ -7,7 +7,7 @@ from datetime import timedelta
 from functools import cache
 from ipaddress import IPv6Address
 
-from keel.mesh.etcd.ids import bootstrap_cluster_id, cluster_token
+from keel.mesh.etcd_ids import bootstrap_cluster_id, cluster_token
 from keel.mesh.etcdmsg import KIND_CLUSTER, ClusterRecord, Grant, new_record, seal_by_root
 from keel.mesh.etcdpki import encode_credential
 from keel.mesh.etcdpki.bundle import encode_bundle

@@ -15,16 +15,16 @@ import pytest
 from keel.formats import codec
 from keel.mesh.etcd.backup import copies, daily, restore_record, snapshots
 from keel.mesh.etcd.ca import stale_signer
-from keel.mesh.etcd.cluster.divergence_policy import Witness
+from keel.mesh.etcd.cluster.divergence_policy import CommitSample
 from keel.mesh.etcd.cluster.etcd_package import PackageRecord
 from keel.mesh.etcd.cluster.restart import RestartRequest
 from keel.mesh.etcd.local.in_use import Loaded
 from keel.mesh.etcd.rotation.phases import RotationSummary
 from keel.mesh.etcd.signer.export import Exported
 from keel.mesh.etcd.signer.state import SignerState
-from keel.mesh.etcdmsg.clustermessages import RotationAnswer
+from keel.mesh.etcdmsg.cluster_messages import RotationAnswer
 from keel.mesh.etcdpki.ledger import GrantLine
-from keel.mesh.etcdstate import bootstraps, clusterstage, files, learnerlog, pending
+from keel.mesh.etcdstate import bootstraps, cluster_stage, files, learner_log, pending
 from keel.mesh.invite.files import PendingJoin
 from keel.mesh.invite.invite_state import InviteState
 from keel.mesh.lifecycle import rekey
@@ -66,7 +66,7 @@ RECORDS = {
     "alerts.json": Alerts,
     "clock.json": clock_skew.HighestTime,
     "clocks.json": clock_skew.Offsets,
-    "cluster.json": clusterstage.Cluster,
+    "cluster.json": cluster_stage.Cluster,
     "copies.json": copies.Copies,
     "copying.json": copies.Running,
     "daily.json": copies.Daily,
@@ -79,15 +79,15 @@ RECORDS = {
     "formation.json": bootstraps.BootstrapLog,
     "forming.json": pending.Reservation,
     "grants.jsonl": GrantLine,
-    "growth.json": learnerlog.LearnerLog,
-    "held.json": Witness,
+    "growth.json": learner_log.LearnerLog,
+    "held.json": CommitSample,
     "host-names.json": resolved_names.Lookups,
     "hosts-problem.json": hosts_file.Problem,
     "invites/ID.json": InviteState,
     "join.json": PendingJoin,
-    "lived": clusterstage.Lived,
+    "lived": cluster_stage.Lived,
     "liveness.json": Samples,
-    "marker.json": clusterstage.Marker,
+    "marker.json": cluster_stage.Marker,
     "network.json": pending_change.Settings,
     "note.json": files.CredentialNote,
     "paths.json": current_paths.Findings,

@@ -4,7 +4,7 @@ import json
 from pathlib import Path
 
 from keel.formats import codec
-from keel.mesh.etcdstate.learnerlog import LearnerLog
+from keel.mesh.etcdstate.learner_log import LearnerLog
 
 
 def test_the_learner_of_the_first_release_is_read_and_written_back_whole():

@@ -5,8 +5,8 @@ from datetime import timedelta
 import pytest
 
 from keel.formats import codec
-from keel.mesh.etcdstate import Reservation, reservationfile
-from keel.mesh.etcdstate.reservationfile import RESERVED_FOR
+from keel.mesh.etcdstate import Reservation, reservation_file
+from keel.mesh.etcdstate.reservation_file import RESERVED_FOR
 from keel.mesh.node import store
 from keel.results.errors import Refused
 from tests.cases import cases
@@ -18,7 +18,9 @@ from tests.raises import raises
 def reserve(world, at, by):
     host = world.host(at)
     with store.locked(host):
-        return reservationfile.reserve(host, world.spec(at), world.loaded(at), world.loaded(by).key)
+        return reservation_file.reserve(
+            host, world.spec(at), world.loaded(at), world.loaded(by).key
+        )
 
 
 @cases(
@@ -51,7 +53,7 @@ def test_a_reservation_lasts_ten_minutes_and_a_longer_one_is_ignored(tmp_path):
     world.create("a")
     host, found = world.host("a"), reserve(world, "a", "a")
     assert found.until - found.since == RESERVED_FOR
-    assert reservationfile.in_force(host) == found
+    assert reservation_file.in_force(host) == found
     later = Reservation(by=found.by, since=found.since, until=found.until + timedelta(days=1))
     host.files.write(host.paths.forming, codec.dumps(later))
-    assert reservationfile.in_force(host) is None
+    assert reservation_file.in_force(host) is None

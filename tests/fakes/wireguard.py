@@ -10,7 +10,7 @@ from ipaddress import IPv4Address, IPv4Interface, IPv6Address, IPv6Network
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
-from keel.mesh.wireguard.wgconf import peer_for
+from keel.mesh.wireguard.wg_config import peer_for
 from keel.ports import WgBackend, WgDevice, WgPeer, WgPeerState
 from keel.ports.wireguard import Bbr
 from keel.results.errors import ProcFailed, Refused

@@ -1,7 +1,8 @@
 """Keeps the fast flow tests fast.
 
 A test whose nodes exchange more than `MOST` requests needs a marker, which moves it from `make
-test` to `make lives`. Requests are counted instead of seconds, so that load changes nothing."""
+test` to `make test-hours`. Requests are counted instead of seconds, so that load changes nothing.
+"""
 
 from collections.abc import Iterable
 
@@ -16,16 +17,15 @@ world = fresh = given(World)
 
 MOST = 100
 """About half a second's worth of requests."""
-MARKED = frozenset({"lives", "slow", "long", "exhaustive"})
+MARKED = frozenset({"simulated_hours", "slow", "long", "exhaustive"})
 
 
 def fault(sent: int, markers: Iterable[str]) -> str:
     """The complaint about an expensive test without a marker; empty if there is none."""
     if sent <= MOST or MARKED.intersection(markers):
         return ""
-    return (
-        f"the test sent {sent} requests, and the limit for a fast test is {MOST}. Mark it `lives`"
-    )
+    limit = f"the limit for a fast test is {MOST}"
+    return f"the test sent {sent} requests, and {limit}. Mark it `simulated_hours`"
 
 
 @pytest.fixture(autouse=True)

@@ -62,7 +62,7 @@ def test_the_requests_of_a_cached_setup_do_not_count_against_a_test(tmp_path):
     {
         "fast": (MOST, (), True),
         "not fast, and not marked": (MOST + 1, ("parametrize",), False),
-        "marked": (MOST + 1, ("parametrize", "lives"), True),
+        "marked": (MOST + 1, ("parametrize", "simulated_hours"), True),
         "slow anyway": (MOST + 1, ("slow",), True),
     },
 )

@@ -14,10 +14,10 @@ from keel.cli import mesh as mesh_commands
 from keel.entrypoints.command import plan_command
 from keel.entrypoints.etcdguard import LEADER_SECONDS
 from keel.mesh import etcd, etcd_hooks
-from keel.mesh.etcd.backup import copies, daily, held_copy
+from keel.mesh.etcd.backup import copies, daily, held_data
 from keel.mesh.etcd.cluster.quorum_policy import Override
-from keel.mesh.etcd.form import form as etcdform
 from keel.mesh.etcd.local import fence as etcd_fence, start_guard
+from keel.mesh.etcd_form import form as etcdform
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.handlers import dispatch
 from keel.mesh.invite.token import Token, parse_token
@@ -507,7 +507,7 @@ class World:
             invocation = node.units.state(ETCD_UNIT).invocation_id
             start = partial(start_guard.guard, node.host, Asks(node.host), invocation=invocation)
             if run_with_repair(node.host, start).needs_copy:
-                held_copy.take_before_start(node.host)
+                held_data.take_before_start(node.host)
         except KeelError as error:
             self.refused.append((node.name, error))
             return False

@@ -6,7 +6,7 @@ from ruamel.yaml import YAML
 
 from netns import suites
 from netns.commands import plan
-from tests.house.docs_kit import REPOSITORY
+from tests.conventions.docs_kit import REPOSITORY
 
 LISTED = suites.read()
 

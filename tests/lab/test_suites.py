@@ -10,7 +10,7 @@ from netns.commands.check import arguments, how_to_repeat, selection
 from netns.runner import Result
 from netns.scenario import discover
 from tests.cases import cases
-from tests.house.docs_kit import REPOSITORY
+from tests.conventions.docs_kit import REPOSITORY
 
 LISTED = suites.read()
 SHARDS = suites.shards(LISTED)

@@ -14,4 +14,4 @@ page-test: browser-deps ## test the status page in headless Chromium
 .PHONY: screenshot
 screenshot: browser-deps ## draw the manual's pictures of the status and its page again
 	$(PY) -m tests.page.screenshot docs/page.png
-	$(PY) -m tests.house.terminal_picture docs/status.svg
+	$(PY) -m tests.conventions.terminal_picture docs/status.svg

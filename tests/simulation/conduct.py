@@ -13,7 +13,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
 
-from keel.mesh.etcd.local import disk_age
+from keel.mesh.etcd.local import disk_counter
 from keel.places.unit_names import ETCD_UNIT
 from keel.results.errors import Exit
 from tests.fakes.etcd import Cluster
@@ -151,7 +151,9 @@ class Conduct:
             m for m in site.nodes if site.served_cluster(m) is cluster and site.writes.votes(m)
         ]
         members = [m for m in site.members() if m in voters and not site.node_of(m).key_rotation]
-        kept = [m for m in members if not disk_age.is_restored(site.nodes[m].host, site.node_of(m))]
+        kept = [
+            m for m in members if not disk_counter.is_restored(site.nodes[m].host, site.node_of(m))
+        ]
         return len(kept) < cluster.quorum() <= len(voters)
 
     def _start_etcd(self, node, start):

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 
-from keel.mesh.etcd.local import disk_age
+from keel.mesh.etcd.local import disk_counter
 from keel.places.unit_names import ETCD_UNIT
 from keel.results.errors import EtcdError
 from tests.fakes.disk import Primitive
@@ -88,7 +88,7 @@ class Disks:
             return True
         may_be_old = machine in self.restored or site.clones.has_had_twin(machine)
         node = site.node_of(machine) if may_be_old else None
-        return node is not None and disk_age.is_restored(site.nodes[machine].host, node)
+        return node is not None and disk_counter.is_restored(site.nodes[machine].host, node)
 
     def _tend(self, tend, machine):
         image, site = self.images.get(machine), self._site

@@ -16,9 +16,9 @@ from pathlib import Path
 from types import ModuleType
 
 import tests.conftest  # noqa: F401  # Puts the nodes' disks in memory.
-from keel.mesh.etcd.backup import held_copy
+from keel.mesh.etcd.backup import held_data
 from keel.mesh.etcd.cluster import divergence, divergence_policy as policy, replacement_checks
-from keel.mesh.etcd.cluster.divergence_policy import Verdict
+from keel.mesh.etcd.cluster.divergence_policy import Agreement
 from keel.mesh.etcd.local import data_hash, database_link, fence_policy, fork_check
 from keel.mesh.etcd.local.leader_watch import LeaderWatch
 from keel.results.outcome import nothing
@@ -48,7 +48,7 @@ def _release_without_link(host):
     host.files.remove(host.paths.held_witness)
 
 
-def _keep_only_a_copy(host, taken, *, is_stopped, real=held_copy.keep_as_diverged):
+def _keep_only_a_copy(host, taken, *, is_stopped, real=held_data.keep_as_diverged):
     return real(host, taken, is_stopped=False)
 
 
@@ -57,11 +57,11 @@ def _always_stop(state, witness, *, must_stop, real=divergence._give_up):
 
 
 def _any_difference(verdicts, real=policy.of_cluster):
-    return Verdict.DIFFERS if Verdict.DIFFERS in verdicts else real(verdicts)
+    return Agreement.DIFFERS if Agreement.DIFFERS in verdicts else real(verdicts)
 
 
 def _silence_is_consent(verdicts, real=policy.of_cluster):
-    return real([Verdict.SAME if one is Verdict.OPEN else one for one in verdicts])
+    return real([Agreement.SAME if one is Agreement.OPEN else one for one in verdicts])
 
 
 def _ignore_a_voter_that_has_it(data, etcd, real=fork_check._ask):
@@ -74,24 +74,24 @@ _OF = "diverged-member-"
 STUBS = {
     "fence": Stub(fence_policy, "inside", _NONE, "two-voters-go-back-to-a-smaller-cluster"),
     # What keeps the data
-    "snapshot-without-leader": Stub(held_copy, "take", _NONE, f"{_OF}applies-later-writes"),
+    "snapshot-without-leader": Stub(held_data, "take", _NONE, f"{_OF}applies-later-writes"),
     "watch-of-the-leader": Stub(LeaderWatch, "check", _NONE, f"{_OF}has-no-time-for-a-timer"),
     "link-at-start": Stub(database_link, "create", _NONE, f"{_OF}gets-a-database-at-its-start"),
     "link-by-tend": Stub(
         divergence, "_release", _release_without_link, f"{_OF}gets-a-database-while-it-runs"
     ),
     "copy-before-start": Stub(
-        held_copy, "take_before_start", _NONE, f"{_OF}has-the-write-only-in-its-log"
+        held_data, "take_before_start", _NONE, f"{_OF}has-the-write-only-in-its-log"
     ),
-    "copy-of-stopped-etcd": Stub(held_copy, "keep_as_diverged", _keep_only_a_copy, f"{_OF}stalls"),
+    "copy-of-stopped-etcd": Stub(held_data, "keep_as_diverged", _keep_only_a_copy, f"{_OF}stalls"),
     "database-without-room": Stub(
-        held_copy, "keep_database", _NONE, f"{_OF}has-no-room-for-a-snapshot"
+        held_data, "keep_database", _NONE, f"{_OF}has-no-room-for-a-snapshot"
     ),
     "snapshot-without-proof": Stub(
-        held_copy, "keep_as_snapshot", _NONE, f"{_OF}returns-after-the-logs-are-gone"
+        held_data, "keep_as_snapshot", _NONE, f"{_OF}returns-after-the-logs-are-gone"
     ),
     "snapshot-after-recovery": Stub(
-        held_copy, "keep_as_snapshot", _NONE, f"{_OF}is-recovered-before-its-comparison"
+        held_data, "keep_as_snapshot", _NONE, f"{_OF}is-recovered-before-its-comparison"
     ),
     "copy-while-voters-are-silent": Stub(
         policy, "of_cluster", _silence_is_consent, f"{_OF}beside-a-silent-voter"

@@ -63,8 +63,8 @@ import shutil
 from contextlib import contextmanager
 from ipaddress import IPv4Address
 
-from keel.mesh.etcd.errors import NAMELESS
 from keel.mesh.etcd.local.leader_watch import LeaderWatch
+from keel.mesh.etcd_errors import NAMELESS
 from tests.fakes.etcd import UNIT as ETCD_UNIT
 from tests.simulation import clones, copies, damage, expectations, packages, space
 from tests.simulation.fault import Fault

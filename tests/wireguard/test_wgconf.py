@@ -7,7 +7,7 @@ from ipaddress import IPv6Interface
 import pytest
 from hypothesis import given, strategies as st
 
-from keel.mesh.wireguard.wgconf import LinkFacts, parse_dump, parse_link, plan_peers
+from keel.mesh.wireguard.wg_config import LinkFacts, parse_dump, parse_link, plan_peers
 from keel.ports import WgPeer
 from keel.results.errors import BadValue
 from keel.values.types import Endpoint, Secret

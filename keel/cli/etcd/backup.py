@@ -8,7 +8,7 @@ from keel.cli.command_types import Report, absolute, argument, changes, flag, re
 from keel.formats import codec
 from keel.mesh.etcd.backup import copies, daily, encryption, snapshots
 from keel.mesh.etcd.cluster import non_member
-from keel.mesh.etcd.ids import id_text
+from keel.mesh.etcd_ids import id_text
 from keel.mesh.node import sandbox, spec_file, store, tend_steps
 from keel.mesh.reconcile import tend
 from keel.ports import Host

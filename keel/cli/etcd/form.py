@@ -5,8 +5,8 @@ from collections.abc import Sequence
 from keel.cli import render
 from keel.cli.command_types import Report, argument, changes, report
 from keel.mesh.etcd.cluster import add_learners
-from keel.mesh.etcd.form import form as form_flow, preflight
-from keel.mesh.etcdmsg import savereceived
+from keel.mesh.etcd_form import form as form_flow, preflight
+from keel.mesh.etcdmsg import save_received
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.node import store
@@ -100,7 +100,7 @@ def _existing_cluster_text(changed: Sequence[str]) -> str:
 def _new_cluster_text(host: Host) -> str:
     """Say how far the bootstrap has come. The flow has already logged each of its steps."""
     state = State(host)
-    record = savereceived.current_record(state)
+    record = save_received.current_record(state)
     if record is None or state.cluster.stage is Stage.IDLE:
         return "The members have their certificates. The etcd timer will start the cluster."
     members = (member for member in state.node.view.members if member.address in record.members)
@@ -112,7 +112,7 @@ def _new_cluster_text(host: Host) -> str:
 
 def _preview(plan: Plan | Refused, checks: Sequence[preflight.Check]) -> Report:
     """Report the failed checks, and then the plan or the refusal. -v adds all measurements."""
-    failed = [check for check in checks if check.verdict is preflight.Verdict.NO_GO]
+    failed = [check for check in checks if check.verdict is preflight.Fitness.NO_GO]
     parts = [_checks_text(checks, failed)] if failed or (checks and isinstance(plan, Plan)) else []
     if isinstance(plan, Plan):
         parts += [render.plan_text(plan), NOT_READY if failed else READY if plan.steps else ""]
@@ -134,7 +134,7 @@ def _checks_text(checks: Sequence[preflight.Check], failed: Sequence[preflight.C
     lines = ["Failed checks:"] if failed else []
     for check in failed:
         lines += [f"  - {check.what} ({check.where}): {check.value}", f"    hint: {check.remedy}"]
-    passed = sum(check.verdict is preflight.Verdict.GO for check in checks)
+    passed = sum(check.verdict is preflight.Fitness.GO for check in checks)
     summary = f"{passed} of {len(checks)} checks of the members and their links passed"
     if unknown := len(checks) - passed - len(failed):
         summary += f", and {unknown} could not be measured"

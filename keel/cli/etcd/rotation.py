@@ -12,7 +12,7 @@ from keel.mesh.etcd.rotation import (
     fixed_progress,
     kept_connections,
     progress,
-    root_copy,
+    root_escrow,
     signer,
 )
 from keel.mesh.etcd.rotation.phases import RotationPhase, RotationStatus
@@ -180,7 +180,7 @@ def _report(
     notes = [f"hint: {hint}"] if hint else []
     if record is not None and record.direction is Direction.NOW:
         notes[:0] = (
-            f"warning: {w.why}. {COPY_REMEDY}" for w in root_copy.until_copied(State(host))
+            f"warning: {w.why}. {COPY_REMEDY}" for w in root_escrow.until_copied(State(host))
         )
     return report("keel.rotation/1", text, phase=rotation.phase, **fields, notes=notes)
 

@@ -13,7 +13,7 @@ from keel.mesh.membership import commands, members
 from keel.mesh.membership.records import Direction
 from keel.mesh.monitoring.observing import signer_view
 from keel.mesh.node import store
-from keel.mesh.recovery import signer_copy, signer_files
+from keel.mesh.recovery import signer_escrow, signer_files
 from keel.mesh.replace import signer_role
 from keel.ports import Host
 from keel.results.errors import UsageError
@@ -154,7 +154,7 @@ def _export(host: Host, file: Path, passphrase: str | None) -> Report:
 def _move(host: Host, name: str) -> Report:
     node = store.require(host)
     to = members.find(node.view, name)
-    waiting = signer_move.move(host, node, to, signer_copy.publish)
+    waiting = signer_move.move(host, node, to, signer_escrow.publish)
     if waiting is not None:
         return report(
             "keel.signer-moved/1",

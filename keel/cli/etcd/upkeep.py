@@ -12,9 +12,9 @@ from keel.mesh.etcd.cluster import (
     non_member,
     restart as restart_flow,
 )
-from keel.mesh.etcd.local import data_copy, disk_age, status as local_status
-from keel.mesh.etcd.local.copy_progress import FOLLOW
+from keel.mesh.etcd.local import data_transfer, disk_counter, status as local_status
 from keel.mesh.etcd.local.plan import A_COPY
+from keel.mesh.etcd.local.transfer_progress import FOLLOW
 from keel.mesh.etcdstate.state import State
 from keel.mesh.monitoring.alerting import notify, trial
 from keel.mesh.monitoring.observing import heartbeat
@@ -120,7 +120,7 @@ def _wait_for_start(host: Host, node: Node) -> Report:
         waiting.text,
         f"hint: run `keel mesh status`, and follow its hints. {restart_flow.IF_HUNG}",
     )
-    if copy := data_copy.incoming(host, node):
+    if copy := data_transfer.incoming(host, node):
         notes = (f"etcd is {copy.describe(node.view)}", f"hint: {FOLLOW}")
     return report(
         "keel.restart/1",
@@ -257,7 +257,7 @@ def recover(host: Host, *, as_json: bool = False) -> Report:
     """
     node = store.require(host)
     follows = sys.stdout.isatty() and not as_json  # A script must not wait for hours.
-    copy = None if disk_age.is_restored(host, node) else data_copy.incoming(host, node)
+    copy = None if disk_counter.is_restored(host, node) else data_transfer.incoming(host, node)
     if copy:
         progress = f"etcd is already {copy.describe(node.view)}"
         host.begin(Plan(waiting=(Waiting(what=A_COPY, waiting_for="the data", why=progress),)))

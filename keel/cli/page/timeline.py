@@ -9,7 +9,7 @@ from typing import Literal
 
 from msgspec import Struct
 
-from keel.mesh.etcdpki.renewalpolicy import CERTIFICATE_SOON
+from keel.mesh.etcdpki.renewal_policy import CERTIFICATE_SOON
 from keel.mesh.monitoring.deciding.status_document import EtcdSummary
 
 DAY = timedelta(days=1)

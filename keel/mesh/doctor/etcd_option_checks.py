@@ -7,7 +7,7 @@ from keel.mesh.doctor.findings import SEE_BELOW, Check
 from keel.mesh.etcd.cluster import election_timeout
 from keel.mesh.etcd.cluster.election_timeout import Timeout
 from keel.mesh.etcd.local import ipv4_loopback
-from keel.mesh.etcdconf.envfile import HEARTBEAT_MS, IPV4_LISTENER
+from keel.mesh.etcdconf.env_file import HEARTBEAT_MS, IPV4_LISTENER
 from keel.mesh.monitoring.deciding.etcd_report import EtcdReport
 from keel.mesh.monitoring.deciding.liveness import Liveness
 from keel.mesh.monitoring.deciding.mesh_report import MeshReport

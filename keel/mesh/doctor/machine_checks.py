@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from keel.mesh.channel.worker_api import DiskCheck
 from keel.mesh.doctor.findings import SEE_BELOW, Check
-from keel.mesh.etcd.form import preflight
+from keel.mesh.etcd_form import preflight
 from keel.mesh.membership.members import join_names
 from keel.mesh.monitoring.problems.catalog import finding
 from keel.mesh.monitoring.problems.codes import Code

@@ -12,7 +12,7 @@ from typing import Annotated, TypeVar
 import msgspec
 from msgspec import Meta, Struct, field
 
-from keel.mesh.etcd.errors import NAMELESS, GrpcCode
+from keel.mesh.etcd_errors import NAMELESS, GrpcCode
 from keel.ports.etcd import (
     Alarm,
     EtcdMember,

@@ -24,8 +24,8 @@ from typing import TypeVar
 
 from msgspec import Struct
 
-from keel.mesh.etcd.errors import Cause, GrpcCode, cause_of
-from keel.mesh.etcd.ids import CLIENT_PORT, METRICS_PORT, PEER_PORT
+from keel.mesh.etcd_errors import Cause, GrpcCode, cause_of
+from keel.mesh.etcd_ids import CLIENT_PORT, METRICS_PORT, PEER_PORT
 from keel.mesh.etcdclient.answers import (
     Answer,
     KeyAnswer,

@@ -7,7 +7,7 @@ from ipaddress import IPv6Address
 from pathlib import Path
 from typing import Any
 
-from keel.mesh.etcd.errors import GrpcCode
+from keel.mesh.etcd_errors import GrpcCode
 from keel.mesh.etcdclient.handshake import CERTIFICATE_REQUEST, authorities
 from keel.results.errors import EtcdError
 from keel.system.http_answer import connect

@@ -25,7 +25,7 @@ import msgspec
 from urllib3 import HTTPConnectionPool, HTTPSConnectionPool, Timeout
 from urllib3.exceptions import HTTPError
 
-from keel.mesh.etcd.errors import GrpcCode
+from keel.mesh.etcd_errors import GrpcCode
 from keel.mesh.etcdclient import tls
 from keel.mesh.etcdclient.answers import MAX_ERROR_WORDS, parse_error
 from keel.ports import Clock, Deadline

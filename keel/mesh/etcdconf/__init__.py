@@ -17,12 +17,12 @@ Constants:
     QUOTA_DEFAULT_BYTES: The default maximum size of etcd's database.
 """
 
-from keel.mesh.etcd.ids import METRICS_PORT
-from keel.mesh.etcdconf.dropin import (
+from keel.mesh.etcd_ids import METRICS_PORT
+from keel.mesh.etcdconf.drop_in_file import (
     PROXY_VARIABLES,
     render_drop_in,
 )
-from keel.mesh.etcdconf.envfile import (
+from keel.mesh.etcdconf.env_file import (
     CRL_FILE,
     DATA_DIR,
     LAID_DIR,

@@ -25,7 +25,7 @@ Constants:
     PROBE_SECONDS: The timeout for the answer to a `Probe`.
 """
 
-from keel.mesh.etcdmsg.clustermessages import (
+from keel.mesh.etcdmsg.cluster_messages import (
     PROBE,
     PROBE_SECONDS,
     Ask,
@@ -48,7 +48,7 @@ from keel.mesh.etcdmsg.clustermessages import (
     Tell,
     TellAnswer,
 )
-from keel.mesh.etcdmsg.signedrecords import (
+from keel.mesh.etcdmsg.signed_records import (
     KIND_CLUSTER,
     KIND_ENROLMENT,
     KIND_REVOCATION,

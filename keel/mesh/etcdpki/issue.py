@@ -16,7 +16,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from msgspec import Struct
 
-from keel.mesh.etcd.ids import member_name
+from keel.mesh.etcd_ids import member_name
 from keel.mesh.etcdpki import certs, profile
 from keel.mesh.etcdpki.certs import Authority, Generation, PublicKey, PublicKeyHash
 from keel.mesh.etcdpki.profile import (

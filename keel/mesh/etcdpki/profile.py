@@ -15,7 +15,7 @@ from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKey
 from cryptography.x509.oid import ExtendedKeyUsageOID
 from msgspec import Struct
 
-from keel.mesh.etcd.ids import member_name
+from keel.mesh.etcd_ids import member_name
 from keel.mesh.etcdpki import certs
 from keel.results.errors import Internal, PkiRejected
 from keel.values.types import LOCALHOST, NAME_DOMAIN, MeshId

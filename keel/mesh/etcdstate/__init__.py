@@ -5,7 +5,7 @@ returns a new record. keel stores the records as JSON, most of them in /var/lib/
 
 Records:
     Cluster, Marker: This node's membership in the cluster, and the data that belongs to it.
-    Lived: The age of this node's disk.
+    Lived: This node's disk counter.
     Queue, Queued: The requests that are not completed yet.
     Failures, Failure: The errors of `keel mesh etcd tend` that are not resolved yet.
     Restored, Reservation, Reset: Operations in progress.
@@ -18,7 +18,7 @@ Terms:
 The field `extra` of each record keeps the fields that a newer version of keel wrote.
 """
 
-from keel.mesh.etcdstate.clusterstage import (
+from keel.mesh.etcdstate.cluster_stage import (
     Cluster,
     Lived,
     Marker,

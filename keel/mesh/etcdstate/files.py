@@ -23,7 +23,7 @@ from keel.mesh.etcdpki.certs import Algorithm, Authority
 from keel.mesh.etcdpki.ledger import GrantLine, Ledger, read_ledger
 from keel.mesh.etcdstate import Cluster, Failures, Lived, Marker, Queue, Restored, Stage, numbered
 from keel.mesh.etcdstate.bootstraps import BootstrapLog
-from keel.mesh.etcdstate.learnerlog import LearnerLog
+from keel.mesh.etcdstate.learner_log import LearnerLog
 from keel.mesh.membership import dsse
 from keel.mesh.membership.records import SignerRecord, SigningRecord
 from keel.mesh.node import store
@@ -67,7 +67,7 @@ def prepare(host: Host) -> None:
 
 def load_cluster(host: Host) -> Cluster:
     cluster = host.load(Cluster, host.paths.etcd_cluster)
-    if cluster is None and host.files.exists(host.paths.disk_age):
+    if cluster is None and host.files.exists(host.paths.disk_counter):
         raise StateCorrupt(host.paths.etcd_cluster, "missing, although etcd has run on this node")
     return cluster or Cluster()
 
@@ -255,19 +255,19 @@ def load_failures(host: Host) -> Failures:
     return store.load_anyway(host, Failures, host.paths.etcd_failures) or Failures()
 
 
-def load_disk_age(host: Host) -> Lived:
-    """Load the disk's age. The other members' count would hide that the disk was restored."""
-    if age := host.load(Lived, host.paths.disk_age):
-        return age
-    if host.files.exists(host.paths.disk_age_copy) and load_cluster(host).stage is Stage.FORMED:
-        raise StateCorrupt(host.paths.disk_age, "missing, although its spare copy exists")
+def load_disk_counter(host: Host) -> Lived:
+    """Load the disk counter. The other members' count would hide that the disk was restored."""
+    if stored := host.load(Lived, host.paths.disk_counter):
+        return stored
+    if host.files.exists(host.paths.disk_counter_copy) and load_cluster(host).stage is Stage.FORMED:
+        raise StateCorrupt(host.paths.disk_counter, "missing, although its spare copy exists")
     return Lived()
 
 
-def save_disk_age(host: Host, age: Lived) -> None:
-    host.save(host.paths.disk_age, age)
+def save_disk_counter(host: Host, counter: Lived) -> None:
+    host.save(host.paths.disk_counter, counter)
     host.files.make_dir(host.paths.copies)
-    host.save(host.paths.disk_age_copy, age)
+    host.save(host.paths.disk_counter_copy, counter)
 
 
 def load_marker(host: Host) -> Marker | None:

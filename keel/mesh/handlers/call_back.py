@@ -9,7 +9,7 @@ from ipaddress import IPv6Address
 from msgspec import Struct
 
 from keel.mesh.channel.handler_types import Request
-from keel.mesh.etcd.ids import CLIENT_PORT, PEER_PORT
+from keel.mesh.etcd_ids import CLIENT_PORT, PEER_PORT
 from keel.ports import CHANNEL_PORT, Host
 
 PORTS = (CLIENT_PORT, PEER_PORT, CHANNEL_PORT)

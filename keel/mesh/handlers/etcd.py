@@ -26,16 +26,16 @@ from keel.mesh.etcd.credentials import (
     turns,
 )
 from keel.mesh.etcd.credentials.refused_clients import RefusedAnswer
-from keel.mesh.etcd.form import measure
-from keel.mesh.etcd.local import data_copy, status as local_status
+from keel.mesh.etcd.local import data_transfer, status as local_status
 from keel.mesh.etcd.local.log_reports import AskLogEnd
 from keel.mesh.etcd.rotation import kept_connections, member
 from keel.mesh.etcd.signer import catch_up as signer_catch_up, move as signer_move
-from keel.mesh.etcdmsg import Ask, credentialmessages, formmessages, savereceived
-from keel.mesh.etcdmsg.clustermessages import LOG, AskReset, LogAnswer, ResetAnswer
-from keel.mesh.etcdmsg.credentialmessages import RevokeCredential, SignCredential
+from keel.mesh.etcd_form import measure
+from keel.mesh.etcdmsg import Ask, credential_messages, form_messages, save_received
+from keel.mesh.etcdmsg.cluster_messages import LOG, AskReset, LogAnswer, ResetAnswer
+from keel.mesh.etcdmsg.credential_messages import RevokeCredential, SignCredential
 from keel.mesh.etcdpki import certs
-from keel.mesh.etcdstate import files, reservationfile
+from keel.mesh.etcdstate import files, reservation_file
 from keel.mesh.etcdstate.signer import serial_in_force, signer_epoch, signer_of
 from keel.mesh.etcdstate.state import State
 from keel.mesh.handlers import call_back, log_end
@@ -72,7 +72,7 @@ from keel.mesh.node import self_record, store, units
 from keel.mesh.node.store import Node
 from keel.mesh.reach import reach_exchange
 from keel.mesh.reach.messages import AskReach
-from keel.mesh.reconcile import copy_settings
+from keel.mesh.reconcile import shared_settings
 from keel.mesh.recovery import consent, files as recovery_files, seed_offer
 from keel.mesh.wireguard.tunnel import merge_records
 from keel.places.unit_names import FAST_TIMER
@@ -94,10 +94,10 @@ def kinds() -> Mapping[str, Handler]:
         RESTART: Handler(Ask, restart.answer),
         signer_move.HAND_OVER: Handler(signer_move.HandOver, signer_move.handle_hand_over),
         signer_move.SIGN_ON: Handler(signer_move.SignOn, signer_move.handle_sign_on, STARTS_PASS),
-        credentialmessages.SIGN: Handler(SignCredential, _credentials, STARTS_PASS),
-        credentialmessages.REVOKE: Handler(RevokeCredential, _credentials, STARTS_PASS),
-        credentialmessages.LIST: Handler(Ask, _credentials),
-        credentialmessages.HELD: Handler(Ask, lambda req: credentials.report_programs(req.host)),
+        credential_messages.SIGN: Handler(SignCredential, _credentials, STARTS_PASS),
+        credential_messages.REVOKE: Handler(RevokeCredential, _credentials, STARTS_PASS),
+        credential_messages.LIST: Handler(Ask, _credentials),
+        credential_messages.HELD: Handler(Ask, lambda req: credentials.report_programs(req.host)),
         COMMANDS: Handler(Ask, lambda req: turns.answer(req.host)),
         PORT_CERTIFICATE: Handler(Ask, lambda req: client_port.report(req.host)),
         ROTATION: Handler(Ask, member.answer),
@@ -105,10 +105,10 @@ def kinds() -> Mapping[str, Handler]:
         REFUSED_CLIENTS: Handler(Ask, _refused_clients),
         SOCKETS: Handler(Ask, lambda req: kept_connections.own_answer(req.host)),
         revocation.REVOKE: Handler(etcdmsg.Revoke, revocation.handle_revoke, STARTS_PASS),
-        formmessages.RESERVE: Handler(formmessages.Reserve, _reserve),
-        formmessages.ENROLMENT: Handler(Ask, _enrolment),
-        formmessages.ENROLLED: Handler(etcdmsg.TakeGrant, _store_form_grant, STARTS_PASS),
-        formmessages.REPORT: Handler(formmessages.Measure, measure.answer, SLOW),
+        form_messages.RESERVE: Handler(form_messages.Reserve, _reserve),
+        form_messages.ENROLMENT: Handler(Ask, _enrolment),
+        form_messages.ENROLLED: Handler(etcdmsg.TakeGrant, _store_form_grant, STARTS_PASS),
+        form_messages.REPORT: Handler(form_messages.Measure, measure.answer, SLOW),
         member_place.PLACE: Handler(etcdmsg.AskPlace, _queue_position, STARTS_PASS),
         member_place.REPLACE: Handler(etcdmsg.AskReplace, _replace, SLOW),
         LOG: Handler(Ask, _log, SLOW),
@@ -120,7 +120,7 @@ def kinds() -> Mapping[str, Handler]:
         PACKAGE: Handler(Ask, etcd_package.answer),
         ELECTION: Handler(Ask, election_timeout.answer),
         QUOTA: Handler(Ask, newcomer.answer_quota),
-        DATA_COPY: Handler(Ask, data_copy.answer),
+        DATA_COPY: Handler(Ask, data_transfer.answer),
         TERMS: Handler(Ask, divergence.answer_terms, SLOW),
         RESET: Handler(AskReset, _reset, SLOW),
         RECOVERY_FILE: Handler(recovery_files.AskPiece, recovery_files.answer, only_reads=True),
@@ -128,7 +128,7 @@ def kinds() -> Mapping[str, Handler]:
         REPLACEMENT: Handler(consent.AskReplacement, consent.answer, STARTS_PASS),
         REACH: Handler(AskReach, reach_exchange.answer, only_reads=True),
         CALL_BACK: Handler(call_back.CallBack, call_back.answer, only_reads=True),
-        SETTINGS: Handler(Ask, copy_settings.answer),
+        SETTINGS: Handler(Ask, shared_settings.answer),
     }
 
 
@@ -151,7 +151,7 @@ def _probe(request: Request) -> etcdmsg.ProbeAnswer:
         confirmed=not host.files.exists(host.paths.pending_join(node.mesh)),
         window_open=store.change_is_pending(host),
         stage=cluster.stage,
-        epoch=cluster.epoch if savereceived.record_is_newest(host, cluster) else 0,
+        epoch=cluster.epoch if save_received.record_is_newest(host, cluster) else 0,
         holder_epoch=signer_epoch(state),
         crl_number=crl.number if crl else 0,
         sees_leader=health is not None and bool(health.leader),
@@ -164,7 +164,7 @@ def _probe(request: Request) -> etcdmsg.ProbeAnswer:
         trusts_you=may_ask(node.trust, sender),
         # The start guard counts no voters, and must not wait for a quorum that lacks its member.
         etcd=health if request.body.of_me else local_status.retested(host, health),
-        replacing=savereceived.wants_replacement(host, node.key),
+        replacing=save_received.wants_replacement(host, node.key),
     )
 
 
@@ -175,7 +175,7 @@ def _store_record(request: Request) -> etcdmsg.TakeRecordAnswer:
     if body.introductions:
         merge_records(host, request.spec, body.introductions, request.member.key)
     with store.locked(host):
-        checked = savereceived.store_record(host, request.node, body.record)
+        checked = save_received.store_record(host, request.node, body.record)
         cluster = files.load_cluster(host)
     if checked.again:  # A pass already works on this record, unless that pass was killed.
         host.units.start(FAST_TIMER, block=False)
@@ -266,36 +266,36 @@ def _replace(request: Request) -> etcdmsg.ReplaceAnswer:
     return add_learners.replace_member(request.host, request.node, request.member, dry_run=dry_run)
 
 
-def _reserve(request: Request) -> formmessages.ReserveAnswer:
+def _reserve(request: Request) -> form_messages.ReserveAnswer:
     """Reserve this member for the sender's `keel mesh etcd form`, or release the reservation."""
     host = request.host
     key = request.member.key
     with store.locked(host):
         if request.body.release:
-            reservationfile.release(host, key)
-            return formmessages.ReserveAnswer()
-        reservation = reservationfile.reserve(host, request.spec, store.require(host), key)
-    return formmessages.ReserveAnswer(until=reservation.until)
+            reservation_file.release(host, key)
+            return form_messages.ReserveAnswer()
+        reservation = reservation_file.reserve(host, request.spec, store.require(host), key)
+    return form_messages.ReserveAnswer(until=reservation.until)
 
 
-def _enrolment(request: Request) -> formmessages.EnrolmentAnswer:
+def _enrolment(request: Request) -> form_messages.EnrolmentAnswer:
     """Return a certificate request and the self record. The sender's copy may be outdated."""
     host = request.host
     with store.locked(host):
         node = self_record.refresh(host, request.spec, store.require(host))
         _authorize_form(host, node, request.member.key)
         raw = enrol.enrolment(host, node)
-    return formmessages.EnrolmentAnswer(enrolment=raw, record=self_record.newest(node) or b"")
+    return form_messages.EnrolmentAnswer(enrolment=raw, record=self_record.newest(node) or b"")
 
 
-def _store_form_grant(request: Request) -> formmessages.EnrolledAnswer:
+def _store_form_grant(request: Request) -> form_messages.EnrolledAnswer:
     """Store the grant of `keel mesh etcd form`, which may bring this member's first root."""
     host = request.host
     with store.locked_node(host) as node:
         _authorize_form(host, node, request.member.key)
-        checked = savereceived.store_grant(host, node, request.body.grant, trusted=True)
+        checked = save_received.store_grant(host, node, request.body.grant, trusted=True)
     units.trigger_tend(host)
-    return formmessages.EnrolledAnswer(root=certs.fingerprint(checked.roots[0]))
+    return form_messages.EnrolledAnswer(root=certs.fingerprint(checked.roots[0]))
 
 
 def _authorize_form(host: Host, node: Node, sender: SigningKey) -> None:
@@ -307,7 +307,7 @@ def _authorize_form(host: Host, node: Node, sender: SigningKey) -> None:
             f"{sender_name} is not a trust root of {node.name}",
             f"run `keel mesh trust add --root {sender_name}` on {node.name}",
         )
-    reservation = reservationfile.in_force(host)
+    reservation = reservation_file.in_force(host)
     if signer_of(State(host, node)) != sender and (reservation is None or reservation.by != sender):
         raise Refused(
             "form-not-reserved",

@@ -13,7 +13,7 @@ from msgspec import Struct
 from keel.mesh.channel.handler_types import Request
 from keel.mesh.etcd.local import fence, log_reports, status as local_status
 from keel.mesh.etcd.local.fence_policy import Entry
-from keel.mesh.etcd.local.log_reports import AskLogEnd, Gap, LogReport, Witness
+from keel.mesh.etcd.local.log_reports import AskLogEnd, Gap, LogReport, ReportedLog
 from keel.mesh.etcdmsg import PROBE_SECONDS
 from keel.mesh.node import own_machine, store
 from keel.ports import Host
@@ -27,13 +27,13 @@ MAX_QUEUED = 64  # A member that is replaced returns with another ID.
 _QUEUE_LOCK = threading.Lock()  # The channel serves each request in a thread.
 
 
-class Turn(Struct, frozen=True, kw_only=True):
+class QueuedStart(Struct, frozen=True, kw_only=True):
     gap: Gap
     asked_at: float  # by the monotonic clock
 
 
 class Queue(Struct, frozen=True, kw_only=True):
-    turns: tuple[Turn, ...] = ()  # the earliest first
+    turns: tuple[QueuedStart, ...] = ()  # the earliest first
 
 
 def answer(request: Request) -> LogReport:
@@ -45,7 +45,7 @@ def answer(request: Request) -> LogReport:
         own_machine.refuse_request(host, request.node)  # A copy would withdraw the original's log.
     if (own := fence.load(host)) and (newest := own.known.newest()):
         key, entry = newest
-        witness = Witness(
+        witness = ReportedLog(
             key=key,
             commit=entry.index,
             applied=entry.index,
@@ -86,7 +86,7 @@ def _with_turn(host: Host, asked: AskLogEnd, report: LogReport) -> LogReport:
     is_outdated = asked.end_term is not None and asked.end_term < report.applied_term
     end = min(asked.end, report.applied - 1) if is_outdated else asked.end
     gap = Gap(member_id=asked.member_id, end=end, commit=report.commit, end_term=asked.end_term)
-    new = Turn(gap=gap, asked_at=host.clock.monotonic())
+    new = QueuedStart(gap=gap, asked_at=host.clock.monotonic())
     with _QUEUE_LOCK:
         queue = store.load_optional(host, Queue, host.paths.start_queue) or Queue()
         turns = [turn for turn in queue.turns if new.asked_at - turn.asked_at < TURN_SECONDS]

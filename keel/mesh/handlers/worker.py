@@ -8,9 +8,9 @@ from keel.mesh.channel.worker_api import WorkerRequest
 from keel.mesh.etcd.backup import salvage
 from keel.mesh.etcd.cluster import reset
 from keel.mesh.etcd.credentials import refused_clients
-from keel.mesh.etcd.form import measure
-from keel.mesh.etcd.local import data_copy, log_reports
-from keel.mesh.etcd.local.copy_progress import CopyAnswer
+from keel.mesh.etcd.local import data_transfer, log_reports
+from keel.mesh.etcd.local.transfer_progress import CopyAnswer
+from keel.mesh.etcd_form import measure
 from keel.mesh.etcdstate import files
 from keel.mesh.monitoring.alerting import command_log
 from keel.mesh.node import store
@@ -44,7 +44,7 @@ def answer(host: Host, name: str) -> bytes:
         case WorkerRequest.REFUSED_CLIENTS:
             return codec.dumps(refused_clients.read(host))
         case WorkerRequest.DATA_COPY:
-            return codec.dumps(CopyAnswer(copy=data_copy.incoming(host, store.require(host))))
+            return codec.dumps(CopyAnswer(copy=data_transfer.incoming(host, store.require(host))))
         case WorkerRequest.TERMS:
             return codec.dumps(salvage.read_terms(host))
         case WorkerRequest.READY | WorkerRequest.PING:

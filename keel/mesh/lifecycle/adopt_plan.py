@@ -11,7 +11,7 @@ from msgspec import Struct
 
 from keel.mesh.invite.token import MAX_ENDPOINTS
 from keel.mesh.reach.messages import MemberPath
-from keel.mesh.wireguard.wgconf import peer_for
+from keel.mesh.wireguard.wg_config import peer_for
 from keel.ports import WgPeerState
 from keel.ports.links import Link
 from keel.results.errors import Refused

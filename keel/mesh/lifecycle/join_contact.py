@@ -18,7 +18,7 @@ from keel.mesh.invite.messages import Admitted
 from keel.mesh.invite.token import InviteKeys, Token
 from keel.mesh.membership import addressing
 from keel.mesh.node import self_record
-from keel.mesh.wireguard import wgconf
+from keel.mesh.wireguard import wg_config
 from keel.ports import Deadline, Host, WgPeer, WgPeerState
 from keel.results.errors import PeerError
 from keel.spec.model import Spec
@@ -106,7 +106,9 @@ def redeem(
 
 
 def inviter_peer(host: Host, spec: Spec, token: Token) -> WgPeerState | None:
-    return wgconf.find_peer(host.wireguard.show(spec.network.wireguard.interface), token.wireguard)
+    return wg_config.find_peer(
+        host.wireguard.show(spec.network.wireguard.interface), token.wireguard
+    )
 
 
 def has_handshake(peer: WgPeerState | None, *, since: datetime) -> bool:
@@ -164,6 +166,6 @@ def _remedy_inside_tunnel(*, shut: bool) -> str:
         )
     return (
         "WireGuard responded, so the port and the token are correct. Run `keel mesh status` on the"
-        f" inviter, and check that the network carries packets of {wgconf.FULL_PACKET} bytes. Then"
-        f" join again. {_OTHER_CAUSES}"
+        f" inviter, and check that the network carries packets of {wg_config.FULL_PACKET} bytes."
+        f" Then join again. {_OTHER_CAUSES}"
     )

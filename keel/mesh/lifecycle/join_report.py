@@ -12,7 +12,7 @@ from keel.mesh.etcd.cluster.add_learners import NEXT_TEND
 from keel.mesh.etcd.cluster.learner_plan import NONE_RESPONDS, ONE_AT_A_TIME, not_started
 from keel.mesh.etcd.cluster.member_list import NEXT_ATTEMPT
 from keel.mesh.etcd.local import plan as local_plan, service as local_etcd, status as local_status
-from keel.mesh.etcdmsg import savereceived
+from keel.mesh.etcdmsg import save_received
 from keel.mesh.etcdstate import RecordState, Stage, signer
 from keel.mesh.etcdstate.bootstraps import BOOTSTRAP_SIZE
 from keel.mesh.etcdstate.state import State
@@ -118,7 +118,7 @@ def _after_start(state: State, outcome: JoinOutcome) -> EtcdNews:
     other_notes = tuple(step.text for step in outcome.unfinished if step.name != ETCD.name)
     if state.cluster.stage is Stage.FORMED and not waiting:
         return EtcdNews("etcd is running on this node.", other_notes)
-    record = savereceived.current_record(state)
+    record = save_received.current_record(state)
     is_bootstrap = record is not None and record.state is RecordState.NEW
     awaits_election = all(wait.what == local_plan.A_LEADER for wait in waiting)
     if waiting and all(wait.what == local_plan.A_VOTE for wait in waiting):

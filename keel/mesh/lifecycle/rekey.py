@@ -54,7 +54,7 @@ from keel.mesh.node import catch_up, clone_watch, net_settings, removed, self_re
 from keel.mesh.node.store import KeyRotation, Node
 from keel.mesh.reach.relay_addresses import is_relayed
 from keel.mesh.wireguard import tunnel
-from keel.mesh.wireguard.wgconf import find_peer
+from keel.mesh.wireguard.wg_config import find_peer
 from keel.places.unit_names import SYNC_UNIT
 from keel.ports import Deadline, Host
 from keel.ports.clock import attempts

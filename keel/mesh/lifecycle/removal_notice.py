@@ -24,7 +24,7 @@ from keel.mesh.node.store import Node
 from keel.mesh.reach import address_book
 from keel.mesh.reach.usable_endpoints import usable
 from keel.mesh.wireguard import tunnel
-from keel.mesh.wireguard.wgconf import find_peer
+from keel.mesh.wireguard.wg_config import find_peer
 from keel.ports import Deadline, Host, WgPeer
 from keel.results.errors import KeelError
 from keel.spec.model import Spec

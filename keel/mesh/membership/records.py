@@ -165,7 +165,7 @@ class Ballot(Vote, frozen=True, kw_only=True):
 class SelfRecord(Struct, frozen=True, kw_only=True):
     """The record that a member publishes about itself. The one with the highest `counter` is used.
 
-    `roots` are the trust roots that the member's operator added. `lived` is the member's disk age.
+    `roots` are the trust roots that the member's operator added. `lived` is its disk counter.
     `versions` has the member's facts (keel.mesh.membership.announced).
     `next_wireguard` announces a rotation of the key. No member uses that key as a peer.
     """

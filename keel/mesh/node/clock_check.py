@@ -13,7 +13,7 @@ from datetime import datetime, timedelta
 
 from keel.formats import codec
 from keel.mesh.node import clock_skew, store
-from keel.mesh.node.clock_skew import ACCEPT, CORRECT_CLOCK, HighestTime, Offsets, Verdict
+from keel.mesh.node.clock_skew import ACCEPT, CORRECT_CLOCK, ClockFinding, HighestTime, Offsets
 from keel.mesh.node.store import Node, others
 from keel.ports import Host
 from keel.results.errors import DiskTrouble, Refused
@@ -89,7 +89,7 @@ def load_highest_time(host: Host) -> HighestTime | None:
     return store.load_optional(host, HighestTime, host.paths.clock)
 
 
-def judge_clock(host: Host) -> Verdict:
+def judge_clock(host: Host) -> ClockFinding:
     existed = host.files.exists(host.paths.clock)
     highest = load_highest_time(host)
     return clock_skew.judge(

@@ -47,7 +47,7 @@ class HighestTime(StateRecord, frozen=True, kw_only=True):
     """The last sync with a confirmed clock. After a boot, it shows how long this node was off."""
 
 
-class Verdict(Struct, frozen=True, kw_only=True):
+class ClockFinding(Struct, frozen=True, kw_only=True):
     """The result of a check of the clock.
 
     `heard` members responded at the last sync that reached any. The clocks of `differ` of them are
@@ -73,7 +73,7 @@ def judge(
     monotonic: float,
     earliest: datetime,
     damaged: bool = False,
-) -> Verdict:
+) -> ClockFinding:
     """Check the clock against the members' clocks, or against `highest` if none has responded.
 
     A time before `earliest`, when keel was built, is always wrong.
@@ -81,22 +81,22 @@ def judge(
     if now < earliest:
         built = codec.format_time(earliest)
         why = f"the clock shows a time before {built}, when this version of keel was built"
-        return Verdict(why=why, remedy=CORRECT_CLOCK, is_proven=True)
+        return ClockFinding(why=why, remedy=CORRECT_CLOCK, is_proven=True)
     if offsets is None or offsets.monotonic > monotonic:
         if damaged:
             why = "clock.json is damaged, and no member has confirmed the time since the boot"
-            return Verdict(why=why, remedy=ACCEPT)
+            return ClockFinding(why=why, remedy=ACCEPT)
         if highest is None or now >= highest.time:
-            return Verdict()
+            return ClockFinding()
         seen = codec.time_text(highest.time)
         why = (
             f"the clock shows a time before {seen}, which was confirmed earlier. No member has"
             " confirmed the time since the boot"
         )
-        return Verdict(why=why, remedy=ACCEPT)
+        return ClockFinding(why=why, remedy=ACCEPT)
     stepped = (now - offsets.now).total_seconds() - (monotonic - offsets.monotonic)
     differ = sum(abs(ahead - stepped) >= LIMIT.total_seconds() for ahead in offsets.ahead)
-    verdict = Verdict(heard=len(offsets.ahead), differ=differ)
+    verdict = ClockFinding(heard=len(offsets.ahead), differ=differ)
     if not is_majority(differ, of=verdict.heard):
         return verdict
     others = f"the clocks of {differ} of the {verdict.heard} members that responded"
@@ -111,6 +111,6 @@ def judge(
     return replace(verdict, why=why, remedy=CORRECT_CLOCK, is_proven=True)
 
 
-def vouched(verdict: Verdict, *, ntp: bool) -> bool:
+def vouched(verdict: ClockFinding, *, ntp: bool) -> bool:
     """Whether the members confirm the clock. If no member has responded, NTP decides."""
     return not verdict.off if verdict.heard else ntp

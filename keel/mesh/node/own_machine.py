@@ -82,8 +82,8 @@ def is_foreign(host: Host, file: Path | None = None) -> bool:
     """Whether keel's state was made on another machine. An unfinished join has its own `file`."""
     if host.files.exists(host.paths.machine_checked):
         return False
-    # The state of 0.12.0 has the machine only in the disk age, in a field of the same name.
-    paths = (file,) if file else (host.paths.machine, host.paths.disk_age)
+    # The state of 0.12.0 has the machine only in the disk counter, in a field of the same name.
+    paths = (file,) if file else (host.paths.machine, host.paths.disk_counter)
     stored = next(filter(None, (store.load_optional(host, Machine, path) for path in paths)), None)
     if stored is None or not stored.machine:
         return False

@@ -66,8 +66,8 @@ class Node(Struct, frozen=True, kw_only=True):
         return self.key_rotation is not None and self.identity.wireguard == self.key_rotation.new
 
     @property
-    def published_age(self) -> int:
-        """The disk age in this node's newest self record."""
+    def published_count(self) -> int:
+        """The disk counter in this node's newest self record."""
         return self.me.lived if self.me else 0
 
     @property

@@ -77,7 +77,7 @@ PLACE = _step("place", "joining the cluster", RunBy.ETCD_MEMBERS)
 # Upkeep
 
 SPACE = _step("space", "defragmentation", RunBy.ETCD_MEMBERS)
-DISK_AGE = _step("lived", "disk age", RunBy.ETCD_MEMBERS)
+DISK_COUNTER = _step("lived", "disk counter", RunBy.ETCD_MEMBERS)
 SNAPSHOT = _step("snapshot", "daily snapshot", RunBy.ETCD_MEMBERS)
 UPDATES = _step("updates", "package updates", RunBy.ETCD_MEMBERS)
 RECOVERY = _step("recovery", "recovery files", RunBy.ALL_MEMBERS)

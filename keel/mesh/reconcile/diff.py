@@ -13,7 +13,7 @@ from msgspec import Struct
 
 from keel.formats import codec
 from keel.mesh.etcd.local import plan as local_plan
-from keel.mesh.etcdpki.renewalpolicy import CERTIFICATE_SOON
+from keel.mesh.etcdpki.renewal_policy import CERTIFICATE_SOON
 from keel.mesh.membership import announced
 from keel.mesh.node import pending_change
 from keel.mesh.node.pending_change import Settings, settings_of

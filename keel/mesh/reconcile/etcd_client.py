@@ -9,8 +9,8 @@ Invariants:
 * The first root comes from a trust root of this node, as it does in a join.
 """
 
+from keel.mesh import etcd_ids
 from keel.mesh.channel import broadcast, rpc
-from keel.mesh.etcd import ids as etcd_ids
 from keel.mesh.etcd.ca import enrol, health_probe, renew
 from keel.mesh.etcd.signer import record as signer_record
 from keel.mesh.etcdstate import Stage

@@ -76,7 +76,7 @@ def ask_members(host: Host, *, patient: bool = True) -> PeerReport:
     capable = [one for one in store.others(state.node) if one.capable]
     records = [answer.newest_of_you or b"" for answer in answers.values()]
     return PeerReport(
-        remembered_age=_keep_proof(state, records) if answers else 0,
+        remembered_count=_keep_proof(state, records) if answers else 0,
         is_cut_off=not (broadcast.answered(replies) or any(map(_is_broken, replies.values()))),
         may_serve=may_serve,
         with_leader=tuple(one.address for one in with_leader),
@@ -91,13 +91,13 @@ def _leads(answer: ProbeAnswer) -> bool:
 
 
 def _keep_proof(state: State, records: Iterable[bytes]) -> int:
-    """Return the highest disk age in these self records. If the roster lacks that record, store it,
-    because the members may be silent at the next start."""
-    age, record = max((self_record.disk_age_in(state.node, raw), raw) for raw in records)
-    if age > state.node.published_age:
+    """Return the highest disk counter in these self records. If the roster lacks that record,
+    store it, because the members may be silent at the next start."""
+    count, record = max((self_record.disk_counter_in(state.node, raw), raw) for raw in records)
+    if count > state.node.published_count:
         with contextlib.suppress(KeelError), store.locked(state.host):
             store.merge_into(state.host, state.node, [record])
-    return age
+    return count
 
 
 def _ask_until_answered(host: Host, *, was_away: bool, patient: bool) -> Replies:

@@ -41,7 +41,7 @@ from keel.mesh.node.units import listens, start_channel, trigger_tend
 from keel.mesh.reach import address_updates, host_names, renumbering
 from keel.mesh.reach.endpoints import direct_endpoints
 from keel.mesh.reconcile import received
-from keel.mesh.wireguard import commit_confirm, tunnel, wgconf
+from keel.mesh.wireguard import commit_confirm, tunnel, wg_config
 from keel.places.unit_names import CHANNEL_SOCKET
 from keel.ports import Deadline, Host, WgDevice, WgPeer, WgPeerState
 from keel.results.errors import KeelError, PeerError, Refused
@@ -177,10 +177,10 @@ def _cancel_restored_invites(host: Host, spec: Spec) -> None:
     if invites and clone_watch.lacks_noted_record(host):
         ask_for_proof(host, spec)
     if earlier := [state for state in invites if inviter.is_before_boot(host, state.made)]:
-        from keel.mesh.etcd.local import disk_age  # an idle sync must stay cheap
+        from keel.mesh.etcd.local import disk_counter  # an idle sync must stay cheap
 
         with contextlib.suppress(KeelError):  # The sync must work while etcd's files do not.
-            if disk_age.is_restored(host, store.require(host)):
+            if disk_counter.is_restored(host, store.require(host)):
                 invite_cancellation.cancel_restored(host, earlier)
 
 
@@ -198,7 +198,7 @@ def _resume_key_rotation(host: Host, spec: Spec) -> None:
 
 
 def _has_news(before: Node, after: Node) -> bool:
-    """Whether the new records are more than the members' hourly updates of their disk age."""
+    """Whether the new records are more than the members' hourly updates of their disk counter."""
     for record in after.roster.entries.keys() - before.roster.entries.keys():
         new = after.roster.entries[record].body
         if not isinstance(new, SelfRecord):
@@ -271,7 +271,7 @@ def _reconcile_local(host: Host, spec: Spec) -> Node:
         node = self_record.refresh(host, spec, node)
         device = tunnel.bring_up(host, spec, node, invites)
         wanted = tunnel.wanted_peers(spec, node, invites, host.clock.now())
-        if wgconf.plan_peers(wanted, device.peers):  # `device` has the previous peers.
+        if wg_config.plan_peers(wanted, device.peers):  # `device` has the previous peers.
             host.console.say(f"Updated the WireGuard peers of {device.name}.")
         # systemd does not retry a socket that has failed, for example because its port was in use.
         if not listens(host):

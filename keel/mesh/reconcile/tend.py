@@ -37,7 +37,7 @@ from keel.mesh.etcd.cluster import (
 from keel.mesh.etcd.credentials import client_port, run_commands
 from keel.mesh.etcd.local import (
     corruption,
-    disk_age,
+    disk_counter,
     fence,
     service as local_etcd,
     status as local_status,
@@ -52,7 +52,7 @@ from keel.mesh.node.removed import refusal
 from keel.mesh.node.store import Node
 from keel.mesh.node.tend_steps import RunBy, TendStep
 from keel.mesh.reconcile.repair.retry import run_with_repair
-from keel.mesh.recovery import signer_copy
+from keel.mesh.recovery import signer_escrow
 from keel.places.unit_names import ETCD_UNIT, FAST_TIMER
 from keel.ports import Deadline, Host, UnitState
 from keel.results import rule_names
@@ -311,7 +311,7 @@ def _missed_recovery_change(host: Host, steps: tuple[StepResult, ...]) -> bool:
     if tend_steps.RECOVERY.name not in completed:
         return False
     try:
-        return signer_copy.is_due(State(host))
+        return signer_escrow.is_due(State(host))
     except KeelError:
         return False  # The next pass reports the error.
 
@@ -356,12 +356,12 @@ ACTIONS: dict[TendStep, Callable[[Pass], StepResult]] = {
     tend_steps.SPACE: lambda current: defragmentation.defragment_own(
         current.host, current.state.node, current.local_status.status
     ),
-    tend_steps.DISK_AGE: lambda current: disk_age.count_disk_age(current.state),
+    tend_steps.DISK_COUNTER: lambda current: disk_counter.count_disk_counter(current.state),
     tend_steps.SNAPSHOT: lambda current: daily.snapshot_daily(current.state),
     tend_steps.UPDATES: lambda current: etcd_package.check_for_update(
         current.state, lambda: current.etcd_unit
     ),
-    tend_steps.RECOVERY: lambda current: signer_copy.maintain(current.state),
+    tend_steps.RECOVERY: lambda current: signer_escrow.maintain(current.state),
     tend_steps.REMOVED: lambda current: _stop_removed(current.state),
     tend_steps.ALERTS: _raise_alerts,
 }

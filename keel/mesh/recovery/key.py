@@ -2,7 +2,7 @@
 
 The operator's key is an age key or an SSH key. It encrypts one random seed, from which two key
 pairs follow. One signs removals that count on every member. The signer's files are encrypted to the
-other (keel.mesh.recovery.signer_copy). The roster names both public keys.
+other (keel.mesh.recovery.signer_escrow). The roster names both public keys.
 
 Invariants:
 * The seed and the private keys that follow from it are never written to a disk unencrypted.

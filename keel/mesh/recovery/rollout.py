@@ -5,14 +5,14 @@ from contextlib import suppress
 from pathlib import Path
 
 from keel.mesh.channel import broadcast
-from keel.mesh.etcd.rotation import root_copy
+from keel.mesh.etcd.rotation import root_escrow
 from keel.mesh.etcd.signer import record as signer_record
 from keel.mesh.etcdstate.signer import signer_member, signer_of
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import Member, short_list
 from keel.mesh.membership.records import RECOVERY_KEY, SIGNER_COPY, SignerCopy
 from keel.mesh.node import store
-from keel.mesh.recovery import files, key as recovery_key, signer_copy, takeover
+from keel.mesh.recovery import files, key as recovery_key, signer_escrow, takeover
 from keel.ports import Deadline, Host, attempts
 from keel.results.errors import KeelError
 
@@ -25,7 +25,7 @@ def distribute(host: Host) -> list[Member]:
     """Send the records, and wait until the members have the files that the key opens. Returns
     the members that do not have them yet. The timers continue from there."""
     with store.between_passes(host):
-        signer_copy.maintain(State(host))
+        signer_escrow.maintain(State(host))
     node = store.require(host)
     others = store.others(node)
     entries = node.roster.entries.values()
@@ -47,9 +47,9 @@ def _with_all_files(state: State, members: list[Member], reached: Container[str]
     A signer that was not `reached` cannot make its copy now, so the seed is enough then.
     """
     signer = signer_member(state)
-    if signer is not None and signer.display in reached and signer_copy.newest(state) is None:
+    if signer is not None and signer.display in reached and signer_escrow.newest(state) is None:
         return []
-    for ref in signer_copy.wanted(state):
+    for ref in signer_escrow.wanted(state):
         members = files.holders(state.host, state.node, ref, members)
     return members
 
@@ -58,19 +58,19 @@ def copy_new_root(host: Host, number: int) -> None:
     """Encrypt the signer's files with the new root's key, and wait briefly for a member to store
     them. No failure is raised, because the root must be replaced anyway. The tend continues."""
     node = store.require(host)
-    members = root_copy.keepers(node)
+    members = root_escrow.keepers(node)
     if node.view.recovery_key is None or not members:
         return
     deadline = Deadline.after(host.clock, COPY_SECONDS)
     with suppress(KeelError):
         while (left := deadline.remaining(host.clock)) > 0:
-            if signer_copy.publish(State(host)):  # The files may change again during the wait.
+            if signer_escrow.publish(State(host)):  # The files may change again during the wait.
                 node = store.require(host)
                 entries = node.roster.entries.values()
                 records = tuple(entry.raw for entry in entries if entry.kind == SIGNER_COPY)
                 seconds = min(ASK_SECONDS, left)
                 broadcast.push_records(host, node, members, records, timeout_seconds=seconds)
-            elif signer_copy.is_stored_elsewhere(State(host), number, min(ASK_SECONDS, left)):
+            elif signer_escrow.is_stored_elsewhere(State(host), number, min(ASK_SECONDS, left)):
                 return
             host.console.waiting("Waiting for another member to store the new root's encrypted key")
             host.clock.sleep(max(0.0, min(0.5, deadline.remaining(host.clock))))
@@ -84,7 +84,7 @@ def check(host: Host, key_file: Path) -> SignerCopy | None:
     state = State(host, node)
     if signer_of(state) is None:
         return None
-    opened = takeover.find_copy(state, keys) or signer_copy.open_newest(state, keys)
+    opened = takeover.find_copy(state, keys) or signer_escrow.open_newest(state, keys)
     if state.roots:
         signer_record.draft_takeover(host, node, opened.state)  # refuses the key of another root
     return opened.record
@@ -97,6 +97,6 @@ def unprepared(host: Host) -> list[Member]:
     """
     state = State(host)
     holders = others = list(store.others(state.node))
-    for ref in signer_copy.wanted(state):
+    for ref in signer_escrow.wanted(state):
         holders = files.holders(host, state.node, ref, holders)
     return [member for member in others if member not in holders]

@@ -15,7 +15,7 @@ from keel.mesh.etcdstate.remedies import SIGNER_SOURCES
 from keel.mesh.etcdstate.state import State
 from keel.mesh.node import store
 from keel.mesh.recovery import key as recovery_key, takeover
-from keel.mesh.recovery.signer_copy import Opened
+from keel.mesh.recovery.signer_escrow import Opened
 from keel.ports import Host
 from keel.results import rule_names
 from keel.results.errors import Refused

@@ -18,7 +18,7 @@ from keel.mesh.etcdstate import signer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import dsse, record_builder
 from keel.mesh.node import store
-from keel.mesh.recovery import signer_copy
+from keel.mesh.recovery import signer_escrow
 from keel.mesh.recovery.key import Unlocked
 from keel.ports import Host
 from keel.results import rule_names
@@ -47,9 +47,9 @@ def check_behind(state: State, again: str, *, may_make_root: bool) -> bool:
     return bool(ahead)
 
 
-def find_copy(state: State, keys: Unlocked) -> signer_copy.Opened | None:
+def find_copy(state: State, keys: Unlocked) -> signer_escrow.Opened | None:
     """Return the newest copy with which this node can sign, or None if it needs a new root (T2)."""
-    for opened in signer_copy.open_all(state, keys):
+    for opened in signer_escrow.open_all(state, keys):
         with suppress(Refused):
             signer_record.root_for_takeover(state.host, state.node, opened.state)
             return opened

@@ -35,7 +35,7 @@ from keel.mesh.membership.members import Member, join_names
 from keel.mesh.node import self_record, store, units
 from keel.mesh.node.store import Node
 from keel.mesh.reconcile import sync
-from keel.mesh.recovery import consent, signer_copy, takeover
+from keel.mesh.recovery import consent, signer_escrow, takeover
 from keel.mesh.replace import next_commands, survey as replace_survey
 from keel.mesh.replace.successor_first import LostRelay
 from keel.mesh.replace.survey import Order, Survey
@@ -302,7 +302,7 @@ def _repair(host: Host, spec: Spec, order: Order, found: Survey) -> Replaced:
         name = node.name_of(target.key)  # The plain name may belong to the new machine.
         waiting += member_removal.finish_removal(host, node, target.key, name).waiting
     with suppress(KeelError):  # the timer retries, and reports the error
-        signer_copy.maintain(State(host))
+        signer_escrow.maintain(State(host))
     invites = [_invite(host, spec, order, found, one) for one in found.awaited]
     units.trigger_tend(host)
     commands = _commands_after_removal(host, found, invites)

@@ -19,7 +19,7 @@ from keel.mesh.etcdstate.signer import has_lost_key, signer_epoch
 from keel.mesh.etcdstate.state import State
 from keel.mesh.node import removed, store
 from keel.mesh.node.store import Node
-from keel.mesh.recovery.signer_copy import Opened
+from keel.mesh.recovery.signer_escrow import Opened
 from keel.mesh.replace import other_ways
 from keel.ports import Host
 from keel.results import rule_names

@@ -34,7 +34,7 @@ from keel.mesh.node.store import Node
 from keel.mesh.reach.tolerance import LastPath
 from keel.mesh.recovery import consent, key as recovery_key, takeover
 from keel.mesh.recovery.key import Unlocked
-from keel.mesh.recovery.signer_copy import Opened
+from keel.mesh.recovery.signer_escrow import Opened
 from keel.mesh.replace import lost_signer, other_ways, successor_first, targets as replace_targets
 from keel.mesh.replace.other_ways import Retry
 from keel.mesh.replace.successor_first import LostRelay

@@ -24,7 +24,7 @@ IPv4 range (F2).
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
 
 from keel.mesh.reach import relay_addresses
-from keel.mesh.wireguard.wgconf import RELAYED_PACKET
+from keel.mesh.wireguard.wg_config import RELAYED_PACKET
 from keel.ports import CHANNEL_PORT
 from keel.ports.etcd import PEER_PORT
 from keel.results.errors import Internal

@@ -41,7 +41,7 @@ from keel.mesh.node import etcd_proxy, net_settings, pending_change, self_record
 from keel.mesh.node.store import Node
 from keel.mesh.reach import relay_addresses, renumbering, spare_port
 from keel.mesh.reach.endpoints import direct_endpoints, published_endpoints
-from keel.mesh.wireguard import access_rules, firewall, peer_fence, silent_peers, wgconf
+from keel.mesh.wireguard import access_rules, firewall, peer_fence, silent_peers, wg_config
 from keel.ports import CHANNEL_PORT, Host, WgDevice, WgPeer
 from keel.results.errors import KeelError, ProcFailed
 from keel.results.outcome import Plan
@@ -177,7 +177,7 @@ def plan(host: Host, spec: Spec, node: Node, invites: Invites) -> Plan:
     device = host.wireguard.show(wanted.interface)
     interface_step = _describe_interface_step(spec, node, device)
     peers = wanted_peers(spec, node, invites, now)
-    changes = wgconf.plan_peers(peers, device.peers if device else ())
+    changes = wg_config.plan_peers(peers, device.peers if device else ())
     names = peer_names(node, invites, now)
     unbounded = _wants_tcp_bound(host, spec) and host.machine.tcp_bound_now() == "off"
     outdated = host.files.read(host.paths.channel_drop_in) != units.drop_in(node.address)
@@ -214,7 +214,7 @@ def peer_names(node: Node, invites: Invites, now: datetime) -> Mapping[WgKey, st
     }
 
 
-def _describe(change: wgconf.Change, names: Mapping[WgKey, str]) -> tuple[str, str, str]:
+def _describe(change: wg_config.Change, names: Mapping[WgKey, str]) -> tuple[str, str, str]:
     if isinstance(change, WgPeer):
         name = names[change.key]
         return "set-peer", name, f"configure the WireGuard peer for {name}"
@@ -233,7 +233,7 @@ def update_peers(host: Host, spec: Spec, node: Node) -> None:
 
 def _change_peers(host: Host, node: Node, device: WgDevice, peers: Iterable[WgPeer]) -> None:
     """Add, change and remove peers. An error is only logged (U2)."""
-    changes = wgconf.plan_peers(_with_endpoints(host, node, peers), device.peers)
+    changes = wg_config.plan_peers(_with_endpoints(host, node, peers), device.peers)
     for change in changes:
         with _logging_failure(host, device):
             if isinstance(change, WgPeer):

@@ -6,7 +6,7 @@ from bisect import bisect_left
 import pytest
 
 from keel.mesh.etcd.backup.key_reader import MAX_PAGE, read_all
-from keel.mesh.etcd.errors import GrpcCode
+from keel.mesh.etcd_errors import GrpcCode
 from keel.ports.etcd import KeyCount, KeyPage, KeyValue
 from keel.results.errors import EtcdError
 from tests.fakes.clock import VirtualClock

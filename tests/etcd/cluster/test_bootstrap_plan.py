@@ -16,7 +16,7 @@ from keel.mesh.etcd.cluster.bootstrap_plan import (
     plan_bootstrap,
     reserve,
 )
-from keel.mesh.etcd.ids import bootstrap_cluster_id, cluster_token
+from keel.mesh.etcd_ids import bootstrap_cluster_id, cluster_token
 from keel.mesh.etcdstate.bootstraps import (
     RECORD_LIFE,
     BootstrapAttempt,

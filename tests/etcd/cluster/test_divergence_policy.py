@@ -3,15 +3,15 @@
 import pytest
 
 from keel.mesh.etcd.cluster.divergence_policy import (
+    Agreement,
     Hashed,
-    Verdict,
     of_cluster,
     of_hashes,
     of_terms,
 )
-from keel.mesh.etcdmsg.clustermessages import Term, TermsAnswer
+from keel.mesh.etcdmsg.cluster_messages import Term, TermsAnswer
 
-SAME, DIFFERS, UNCLEAR, OPEN, DISPUTED = Verdict
+SAME, DIFFERS, UNCLEAR, OPEN, DISPUTED = Agreement
 
 
 @pytest.mark.parametrize(

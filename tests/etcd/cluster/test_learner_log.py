@@ -7,7 +7,7 @@ from keel.mesh.etcd.cluster.bootstrap_plan import Candidate
 from keel.mesh.etcd.cluster.learner_plan import ScaleView
 from keel.mesh.etcd.cluster.quorum_policy import ClusterMember
 from keel.mesh.etcdstate import Queue, Queued, Wanted
-from keel.mesh.etcdstate.learnerlog import EtcdHealth, LearnerLog, PendingLearner
+from keel.mesh.etcdstate.learner_log import EtcdHealth, LearnerLog, PendingLearner
 from keel.results.outcome import Waiting
 from keel.values.record_types import replace
 from keel.values.types import EtcdMemberId

@@ -15,7 +15,7 @@ from keel.mesh.etcd.cluster.learner_plan import (
 )
 from keel.mesh.etcd.cluster.quorum_policy import ClusterMember
 from keel.mesh.etcdstate.bootstraps import BootstrapMember
-from keel.mesh.etcdstate.learnerlog import EtcdHealth, LearnerLog, PendingLearner
+from keel.mesh.etcdstate.learner_log import EtcdHealth, LearnerLog, PendingLearner
 from keel.results.outcome import Waiting
 from keel.values.record_types import replace
 from keel.values.types import EtcdMemberId, SigningKey

@@ -7,7 +7,7 @@ from keel.mesh.etcd.cluster import learner_plan
 from keel.mesh.etcd.cluster.bootstrap_plan import Candidate
 from keel.mesh.etcd.cluster.quorum_policy import ClusterMember
 from keel.mesh.etcdstate.bootstraps import BootstrapMember
-from keel.mesh.etcdstate.learnerlog import EtcdHealth, LearnerLog
+from keel.mesh.etcdstate.learner_log import EtcdHealth, LearnerLog
 from keel.values.record_types import replace
 
 START = datetime(2030, 1, 1, tzinfo=UTC)

@@ -14,7 +14,7 @@ from keel.mesh.etcd.cluster.quorum_policy import (
     refuse,
     warnings,
 )
-from keel.mesh.etcdstate.learnerlog import EtcdHealth
+from keel.mesh.etcdstate.learner_log import EtcdHealth
 from keel.results.errors import Exit, Refused
 from keel.values.record_types import replace
 from keel.values.types import EtcdMemberId

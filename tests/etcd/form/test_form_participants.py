@@ -1,6 +1,6 @@
 """Which members count for `keel mesh etcd form`, and which do not."""
 
-from keel.mesh.etcd.form.form_plan import Action, FormView, Peer, decide
+from keel.mesh.etcd_form.form_plan import Action, FormView, Peer, decide
 from keel.mesh.etcdmsg import ProbeAnswer
 from keel.mesh.etcdpki.certs import Serial
 from keel.mesh.etcdstate import Stage

@@ -5,7 +5,7 @@ from ipaddress import IPv6Address
 
 import pytest
 
-from keel.mesh.etcd.form.form_plan import FormView, Peer, decide
+from keel.mesh.etcd_form.form_plan import FormView, Peer, decide
 from keel.mesh.etcdmsg import ProbeAnswer
 from keel.mesh.etcdpki.certs import Serial
 from keel.mesh.etcdstate import Stage

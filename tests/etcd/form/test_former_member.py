@@ -1,6 +1,6 @@
 """`keel mesh etcd form` does not promise to add a member whose data has served before."""
 
-from keel.mesh.etcd.form.form_plan import FormView, Peer, decide
+from keel.mesh.etcd_form.form_plan import FormView, Peer, decide
 from keel.mesh.etcdmsg import ProbeAnswer
 from keel.mesh.etcdstate import Stage
 from keel.values.types import Capability

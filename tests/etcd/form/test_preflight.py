@@ -4,8 +4,8 @@ from ipaddress import IPv6Address
 
 import pytest
 
-from keel.mesh.etcd.form.preflight import Examined, Verdict, checks
-from keel.mesh.etcdmsg.formmessages import Link, Measure, Measured
+from keel.mesh.etcd_form.preflight import Examined, Fitness, checks
+from keel.mesh.etcdmsg.form_messages import Link, Measure, Measured
 from keel.ports.local_etcd import ForeignEtcd
 from keel.values.record_types import replace
 from keel.values.types import Capability, Mode
@@ -39,26 +39,26 @@ def verdicts(members):
 
 def test_values_exactly_at_the_limits_pass():
     results = checks(pair(LINK))
-    assert Verdict.NO_GO not in {check.verdict for check in results}
-    assert {check.verdict for check in results} == {Verdict.GO}
+    assert Fitness.NO_GO not in {check.verdict for check in results}
+    assert {check.verdict for check in results} == {Fitness.GO}
     assert all(check.remedy == "" for check in results)
     assert verdicts(pair(LINK)) == {
-        ("clock", "a"): ("this node", Verdict.GO),
-        ("mtu", "a"): ("1280", Verdict.GO),
-        ("disk-free", "a"): ("1024 MiB", Verdict.GO),
-        ("disk-sync", "a"): ("100.0 ms", Verdict.GO),
-        ("etcd-version", "a"): ("3.5.16", Verdict.GO),
-        ("foreign-etcd", "a"): ("none", Verdict.GO),
-        ("clock", "b"): ("this node", Verdict.GO),
-        ("mtu", "b"): ("1280", Verdict.GO),
-        ("disk-free", "b"): ("1024 MiB", Verdict.GO),
-        ("disk-sync", "b"): ("100.0 ms", Verdict.GO),
-        ("etcd-version", "b"): ("3.5.16", Verdict.GO),
-        ("foreign-etcd", "b"): ("none", Verdict.GO),
-        ("keel-version", "a"): ("0.1.0", Verdict.GO),
-        ("keel-version", "b"): ("0.1.0", Verdict.GO),
-        ("round-trip", "a -> b"): ("500 ms", Verdict.GO),
-        ("loss", "a -> b"): ("2 of 8 held up", Verdict.GO),
+        ("clock", "a"): ("this node", Fitness.GO),
+        ("mtu", "a"): ("1280", Fitness.GO),
+        ("disk-free", "a"): ("1024 MiB", Fitness.GO),
+        ("disk-sync", "a"): ("100.0 ms", Fitness.GO),
+        ("etcd-version", "a"): ("3.5.16", Fitness.GO),
+        ("foreign-etcd", "a"): ("none", Fitness.GO),
+        ("clock", "b"): ("this node", Fitness.GO),
+        ("mtu", "b"): ("1280", Fitness.GO),
+        ("disk-free", "b"): ("1024 MiB", Fitness.GO),
+        ("disk-sync", "b"): ("100.0 ms", Fitness.GO),
+        ("etcd-version", "b"): ("3.5.16", Fitness.GO),
+        ("foreign-etcd", "b"): ("none", Fitness.GO),
+        ("keel-version", "a"): ("0.1.0", Fitness.GO),
+        ("keel-version", "b"): ("0.1.0", Fitness.GO),
+        ("round-trip", "a -> b"): ("500 ms", Fitness.GO),
+        ("loss", "a -> b"): ("2 of 8 held up", Fitness.GO),
     }
 
 
@@ -97,10 +97,10 @@ BAD = {
 def test_a_value_beyond_a_limit_fails_one_check_with_a_remedy(row):
     members, what, value = BAD[row]
     results = checks(members)
-    (bad,) = [check for check in results if check.verdict is Verdict.NO_GO]
+    (bad,) = [check for check in results if check.verdict is Fitness.NO_GO]
     assert (bad.what, bad.value) == (what, value)
     assert bad.remedy
-    assert Verdict.NO_GO in {check.verdict for check in results}
+    assert Fitness.NO_GO in {check.verdict for check in results}
 
 
 def test_versions_are_compared_numerically():
@@ -108,14 +108,14 @@ def test_versions_are_compared_numerically():
         alone(replace(GOOD, keel="0.9.0")),
         alone(replace(GOOD, keel="0.10.0"), name="b", address=B),
     )
-    assert verdicts(members)["keel-version", "a"][1] is Verdict.NO_GO
-    assert verdicts(members)["keel-version", "b"][1] is Verdict.GO
+    assert verdicts(members)["keel-version", "a"][1] is Fitness.NO_GO
+    assert verdicts(members)["keel-version", "b"][1] is Fitness.GO
 
 
 def test_a_disk_that_cannot_be_measured_does_not_fail_the_check():
     members = (alone(replace(GOOD, sync_seconds=None)),)
-    assert verdicts(members)["disk-sync", "a"] == ("<unknown>", Verdict.UNKNOWN)
-    assert Verdict.NO_GO not in {check.verdict for check in checks(members)}
+    assert verdicts(members)["disk-sync", "a"] == ("<unknown>", Fitness.UNKNOWN)
+    assert Fitness.NO_GO not in {check.verdict for check in checks(members)}
 
 
 def test_a_link_to_a_member_that_was_not_examined_is_left_out():

@@ -1,7 +1,7 @@
 """What a member could not measure, or runs in another series, is a no-go."""
 
-from keel.mesh.etcd.form.preflight import Examined, Verdict, checks
-from keel.mesh.etcdmsg.formmessages import Link, Measured
+from keel.mesh.etcd_form.preflight import Examined, Fitness, checks
+from keel.mesh.etcdmsg.form_messages import Link, Measured
 from keel.ports.local_etcd import ForeignEtcd
 from keel.values.record_types import replace
 from keel.values.types import Capability, Mode
@@ -36,4 +36,4 @@ def test_one_check_is_a_no_go(measured, what):
             Examined(name="b", address=address("b"), measured=GOOD),
         )
     )
-    assert [check.what for check in results if check.verdict is Verdict.NO_GO] == [what]
+    assert [check.what for check in results if check.verdict is Fitness.NO_GO] == [what]

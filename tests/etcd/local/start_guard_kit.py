@@ -5,8 +5,8 @@ from dataclasses import dataclass, field
 from ipaddress import IPv6Address, IPv6Network
 
 from keel.formats import codec
-from keel.mesh.etcd.ids import peer_url
 from keel.mesh.etcd.local.start_guard import PeerReport
+from keel.mesh.etcd_ids import peer_url
 from keel.mesh.etcdstate import Marker
 from keel.values.types import Secret
 from tests.etcdpki import make as pki
@@ -32,7 +32,7 @@ class Answers:
 
     def report(self, *, patient):
         self.asked.append("lived")
-        return PeerReport(remembered_age=self.lived or 0, is_cut_off=self.lived is None)
+        return PeerReport(remembered_count=self.lived or 0, is_cut_off=self.lived is None)
 
 
 def install(node, *, cluster=None, record=None):

@@ -8,7 +8,6 @@ from typing import cast
 import pytest
 
 from keel.formats import codec
-from keel.mesh.etcd.ids import client_url, peer_url
 from keel.mesh.etcd.local.start_guard import (
     guard,
     is_awaited,
@@ -16,6 +15,7 @@ from keel.mesh.etcd.local.start_guard import (
     served_before,
     was_guarded,
 )
+from keel.mesh.etcd_ids import client_url, peer_url
 from keel.mesh.etcdstate import Lived, RecordState, Stage
 from keel.places.unit_names import ETCD_UNIT
 from keel.ports import UnitRuns
@@ -168,9 +168,9 @@ def test_a_learner_that_served_and_has_no_data_never_starts(node, lost):
     assert rule_of(node, peers) == "start-data-missing"
 
 
-def test_a_start_with_existing_data_compares_the_disk_age(node):
+def test_a_start_with_existing_data_compares_the_disk_counter(node):
     with_data(install(node))
-    node.paths.disk_age.write_bytes(codec.dumps(Lived(counter=3)))
+    node.paths.disk_counter.write_bytes(codec.dumps(Lived(counter=3)))
     peers = Answers(lived=3)
     assert run(node, peers).marker is None
     assert peers.asked == ["lived"]
@@ -221,8 +221,8 @@ def test_an_empty_state_file_stops_the_start_and_is_named(node, name):
     assert marker_of(node) is None
 
 
-def test_an_empty_disk_age_stops_a_start_with_data_and_is_named(node):
-    with_data(install(node)).paths.disk_age.write_bytes(b"")
+def test_an_empty_disk_counter_stops_a_start_with_data_and_is_named(node):
+    with_data(install(node)).paths.disk_counter.write_bytes(b"")
     with pytest.raises(StateCorrupt, match="lived"):
         run(node)
 

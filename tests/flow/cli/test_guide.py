@@ -6,10 +6,10 @@ import pytest
 
 from keel.results.errors import Exit
 from netns.steps import manual
+from tests.conventions.docs_kit import DOCS
 from tests.flow.commands import document, typed
 from tests.flow.etcd.backup.copies_kit import far_from
 from tests.flow.world import World
-from tests.house.docs_kit import DOCS
 
 
 def blocks(heading, page="mesh.md"):
@@ -22,7 +22,7 @@ def commands(block):
     return re.findall(r"^(?:[abc]# )?keel ([^#\n]+)", block, flags=re.MULTILINE)
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_the_guide_leads_to_a_healthy_mesh_with_encrypted_copies_and_alerts(tmp_path):
     world = World(tmp_path)
     world.node("a")
@@ -57,7 +57,7 @@ def test_the_guide_leads_to_a_healthy_mesh_with_encrypted_copies_and_alerts(tmp_
         assert document(world, name, doctor)[1]["findings"] == []
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_the_manual_adds_etcd_to_a_mesh_that_was_created_without_it(tmp_path):
     world = World(tmp_path)
     for name in "abc":

@@ -67,7 +67,7 @@ def test_recover_is_refused_before_the_cluster_has_started(world):
         assert "the signer knows of no etcd cluster that has started" in err[0]
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_members_are_listed_in_the_order_of_their_names(world):
     world.mesh("abcd")
     world.timers()
@@ -250,7 +250,7 @@ def test_an_interrupted_leave_is_confirmed_with_the_former_name(world):
     assert typed(world, "b", "mesh leave --confirm b")[0] == 0
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_sync_names_the_members_that_it_reached(world):
     world.mesh("a", mode="cloud")
     alone = cli_sync.sync.run(world.host("a")).text

@@ -9,7 +9,7 @@ from tests.flow.arranged import given
 from tests.flow.commands import document, typed
 from tests.flow.replace.replace_kit import key, three_and_a_local
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 world = given(three_and_a_local)
 
 

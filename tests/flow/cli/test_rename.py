@@ -6,13 +6,13 @@ import pytest
 
 from keel.results.errors import Exit
 from netns.steps import manual
+from tests.conventions.docs_kit import DOCS
 from tests.flow.commands import document, typed
 from tests.flow.monitoring.status_kit import formed
 from tests.flow.world import World
-from tests.house.docs_kit import DOCS
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_voter_joins_again_under_the_name_in_its_spec(tmp_path):
     section = manual.read(DOCS / "members.md").partition("\n## Rename a member\n")[2]
     leave, invite, join = re.findall(r"^[ac]# keel (.+)$", section.split("```")[1], re.MULTILINE)

@@ -9,12 +9,12 @@ from keel.cli.status import collect_status
 from keel.mesh.etcd.local.quota_policy import how_to_raise
 from keel.mesh.monitoring.deciding import stories
 from keel.places.unit_names import ETCD_UNIT
+from tests.conventions.docs_kit import modules
+from tests.conventions.test_losses import texts
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed
 from tests.flow.monitoring.agreement_kit import assert_one_story
 from tests.flow.replace.replace_kit import die, join_line, key, run, signer_replaced, three
-from tests.house.docs_kit import modules
-from tests.house.test_losses import texts
 
 MAX_WORDS = 45
 DISASTER = re.compile("stolen|thief|permanently lost")

@@ -111,7 +111,7 @@ def runs():
         example = command.example.removeprefix(path).replace("--dry-run", "")
         lines = [" ".join((path, *each.split())) for each in ARGUMENTS.get(path, (example,))]
         for line in (*lines, f"{lines[-1]} --dry-run") if command.changes else lines:
-            marks = [pytest.mark.lives] if line in COSTLY else []
+            marks = [pytest.mark.simulated_hours] if line in COSTLY else []
             yield pytest.param(healthy, "a", line, id=line, marks=marks)
         for scene, (arrange, name, commands) in BAD_SCENES.items():
             if path.removeprefix("keel ") in (*INSPECTING, *commands):
@@ -206,7 +206,7 @@ def relay_dead_and_impatient(scratch):
     return world
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_the_steps_and_the_token_of_a_waiting_replacement_fit(tmp_path):
     line = f"keel mesh replace a --key {KEY} --yes"
     show = in_scene(tmp_path, relay_dead_and_impatient, "b", line)

@@ -7,7 +7,7 @@ import pytest
 from tests.tour import story
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_each_chapter_shows_its_event(tmp_path, capsys):
     story.show(tmp_path)
     output = capsys.readouterr().out

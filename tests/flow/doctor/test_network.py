@@ -113,7 +113,7 @@ def test_silence_is_reported_without_a_culprit(world):
     assert not [one for one in rest if one["code"].startswith("member-")]
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_clock_that_no_member_can_confirm_comes_after_the_silence(world):
     cut_off(world)
     world.off("a")
@@ -267,7 +267,7 @@ def test_a_nat_that_keeps_the_port_and_an_outdated_endpoint(world):
     assert finding["evidence"][1] == "b sees this node at 198.51.100.1:51820"
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_relay_that_limits_the_fault_tolerance(tmp_path):
     world = mesh_behind_nat(tmp_path, "random", mode="cloud_advanced")
     world.find_paths()

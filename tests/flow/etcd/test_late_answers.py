@@ -8,8 +8,8 @@ from keel.mesh.etcd.ca import stale_signer
 from keel.mesh.etcd.cluster import bootstrap, member_place, restart
 from keel.mesh.etcd.local import data_hash, quota
 from keel.mesh.etcd.signer import catch_up
-from keel.mesh.etcdmsg.credentialmessages import HELD
-from keel.mesh.etcdmsg.formmessages import REPORT
+from keel.mesh.etcdmsg.credential_messages import HELD
+from keel.mesh.etcdmsg.form_messages import REPORT
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import PORT_CERTIFICATE, QUOTA
@@ -24,7 +24,7 @@ from tests.flow.arranged import arranged, given
 from tests.flow.commands import document
 from tests.flow.etcd.backup.restore_kit import fill, live_on, refusal as refused_restore, snapshot
 from tests.flow.etcd.cluster.member_replacement_kit import lose, recover
-from tests.flow.etcd.local.test_data_copy import copy_database, hold_start, starts, touch
+from tests.flow.etcd.local.test_data_transfer import copy_database, hold_start, starts, touch
 from tests.flow.etcd.quota_kit import MB, apply, running, with_large_quota
 from tests.flow.etcd.timeout_kit import time_out
 from tests.flow.growing import off, three_voters

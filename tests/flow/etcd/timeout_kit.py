@@ -3,7 +3,7 @@
 import math
 from functools import partial
 
-from keel.mesh.etcd.errors import GrpcCode
+from keel.mesh.etcd_errors import GrpcCode
 from keel.results.errors import EtcdError
 from keel.values.types import LOCALHOST
 

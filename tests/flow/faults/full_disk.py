@@ -128,6 +128,6 @@ def _read_all(victim: FakeNode) -> None:
         *(files.load_cluster, files.load_bootstrap_log, files.load_ledger, files.load_crl),
         *(files.load_roots, lambda host: State(host).authority, files.load_intermediate),
         *(files.load_leaves, files.load_record, files.load_failures),
-        *(files.load_queue, files.load_disk_age),
+        *(files.load_queue, files.load_disk_counter),
     ):
         load(host)

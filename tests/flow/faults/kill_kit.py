@@ -8,7 +8,7 @@ from keel.mesh.etcdpki import crls
 from keel.mesh.etcdpki.certs import der, serial_of
 from keel.mesh.etcdpki.ledger import Event, granted_to
 from keel.mesh.etcdstate import files
-from keel.mesh.etcdstate.learnerlog import LearnerLog
+from keel.mesh.etcdstate.learner_log import LearnerLog
 from keel.mesh.invite.files import load_invites
 from keel.mesh.invite.invite_state import InvitePhase
 from keel.mesh.membership import roster

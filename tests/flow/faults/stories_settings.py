@@ -2,7 +2,7 @@
 
 from tests.flow.commands import typed
 from tests.flow.faults.kill import Story
-from tests.flow.reconcile.copy_kit import assert_copied, configured
+from tests.flow.reconcile.shared_settings_kit import assert_copied, configured
 from tests.flow.replace.replace_kit import run
 
 

@@ -9,7 +9,7 @@ from keel.mesh.etcd.ca import enrol, signing, stale_signer
 from keel.mesh.etcd.ca.health_probe import probe_capable
 from keel.mesh.etcd.ca.signing import MAX_UNEXPIRED
 from keel.mesh.etcd.local import status as local_status
-from keel.mesh.etcdmsg import savereceived
+from keel.mesh.etcdmsg import save_received
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdpki.ledger import granted_to
 from keel.mesh.etcdstate import files
@@ -28,7 +28,7 @@ from tests.flow.etcd.ca.revoke_kit import revoke
 from tests.flow.held import says, status_json
 from tests.flow.world import World
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 
 
 @pytest.fixture
@@ -109,13 +109,13 @@ def _crl_number(world):
     return State(world.host("a")).crl.number
 
 
-def test_only_a_record_that_the_node_signed_proves_its_disk_age(world):
+def test_only_a_record_that_the_node_signed_proves_its_disk_counter(world):
     record = says(world, "b", lived=10**9)
-    before = ask_members(world.host("a")).remembered_age
+    before = ask_members(world.host("a")).remembered_count
     lies(world, "b", probe=lambda reply: replace(reply, newest_of_you=record))
-    assert ask_members(world.host("a")).remembered_age == before
+    assert ask_members(world.host("a")).remembered_count == before
     lies(world, "b", probe=lambda reply: replace(reply, newest_of_you=b"{}"))
-    assert ask_members(world.host("a")).remembered_age == before
+    assert ask_members(world.host("a")).remembered_count == before
     world.net.nodes["a"].power_off()
     world.boot("a")
     world.timers(rounds=2)
@@ -147,7 +147,7 @@ def test_repeated_enrolments_are_refused_and_the_ledger_stays_small(world):
     reasons = []
     for n in range(MAX_UNEXPIRED + 4):
         key = certs.new_key(Secret(bytes(range(n, n + certs.KEY_ENTROPY_BYTES))))
-        request = savereceived.enrolment(host, node.mesh, node.identity.signing, key)
+        request = save_received.enrolment(host, node.mesh, node.identity.signing, key)
         try:
             enrol.request_grant(host, node, signer, request, node.key)
         except PeerError as error:

@@ -196,7 +196,7 @@ def test_a_member_that_dawdles_and_has_always_more_to_tell_holds_no_pass_up(worl
     assert world.net.clock.monotonic() - began < 120
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_one_members_claim_of_a_removal_does_not_stop_a_voter(fresh):
     fresh.cluster("abc")
     token = fresh.invite("c")

@@ -11,7 +11,7 @@ from dataclasses import dataclass, fields
 
 import pytest
 
-from keel.mesh.etcdmsg import savereceived
+from keel.mesh.etcdmsg import save_received
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.etcdstate.state import State
@@ -26,7 +26,7 @@ from tests.fakes.disk import DiskModel, Unsynced, power_cuts
 from tests.flow.faults.kill import tolerate
 from tests.flow.faults.kill_kit import STORIES
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 
 ADVANCE = {
     InvitePhase.UNUSED: 0,
@@ -77,7 +77,7 @@ def knows(host):
     records = node.roster.entries if node else {}
     invites = load_invites(host)
     cluster = files.load_cluster(host)
-    record = savereceived.current_record(State(host))
+    record = save_received.current_record(State(host))
     files.load_queue(host)
     files.load_failures(host)
     files.load_crl(host)
@@ -98,7 +98,7 @@ def knows(host):
         leaves=leaves.number if leaves else 0,
         grants=len(files.load_ledger(host).lines),
         is_signer=State(host).authority is not None,
-        lived=files.load_disk_age(host).counter,
+        lived=files.load_disk_counter(host).counter,
     )
 
 

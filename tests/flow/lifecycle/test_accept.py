@@ -79,7 +79,7 @@ def test_a_join_without_a_response_prints_the_command_and_names_it_again_in_its_
     assert max(map(len, advice.splitlines())) <= 80
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_person_gets_ten_minutes_and_a_script_gets_one(world):
     with raises(PeerError, "no-answer") as script:
         world.join("b", world.tokens["b"])
@@ -254,7 +254,7 @@ def test_invite_names_the_members_with_a_public_address_and_is_silent_on_those(w
     assert len(typed(world, "b", "mesh invite")[2]) == 2
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_token_from_replace_is_accepted_in_the_same_way(world):
     accept_during_join(world, accept_line(world))
     world.settle()

@@ -181,7 +181,7 @@ def test_a_thief_cannot_hide_the_root_s_key_by_leaving(world):
     assert any("replace-ca-now" in one["command"] for one in commands)
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_the_only_relay_names_the_members_that_it_cuts_off_and_is_not_called_stolen(tmp_path):
     world = behind_nat(tmp_path)
     succeed(world, "a", "mesh etcd signer move b")
@@ -192,7 +192,7 @@ def test_the_only_relay_names_the_members_that_it_cuts_off_and_is_not_called_sto
     assert not speaks_of_theft(world, "b")
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 @pytest.mark.parametrize("has_snapshot", [True, False])
 def test_an_undone_removal_keeps_its_snapshot_only_if_there_is_no_other(tmp_path, has_snapshot):
     world = behind_nat(tmp_path)

@@ -91,7 +91,7 @@ def test_a_mesh_without_a_signer_is_told_to_form_the_cluster(world):
     assert STARTS_LATER not in lines
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 @pytest.mark.parametrize("signer_ran_early", [False, True])
 def test_a_join_to_a_running_cluster_has_no_note(world, signer_ran_early):
     world.mesh("abc", spare="d")

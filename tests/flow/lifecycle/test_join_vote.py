@@ -7,10 +7,10 @@ from tests.flow.arranged import arranged, given
 from tests.flow.commands import typed
 from tests.flow.growing import grow, voters
 from tests.flow.network.paths_kit import mesh_behind_nat
-from tests.flow.reconcile.copy_kit import on_terminal, said, with_pasted_token
+from tests.flow.reconcile.shared_settings_kit import on_terminal, said, with_pasted_token
 from tests.flow.replace.replace_kit import die, join_line, replace, run, tokens
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 CONSEQUENCE = "an outage of the site can stop"
 QUESTION = "Join without a vote"
 

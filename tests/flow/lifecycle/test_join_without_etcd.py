@@ -16,7 +16,7 @@ from tests.flow.replace.replace_kit import (
     tokens,
 )
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 world = given(three)
 four = given(four_voters)
 

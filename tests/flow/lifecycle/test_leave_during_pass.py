@@ -95,7 +95,7 @@ def left_behind(world):
     return [*found, *node.wireguard.devices]
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 @pytest.mark.parametrize("run", [tend, sync])
 def test_a_pass_that_runs_during_a_leave_leaves_no_state_behind(tmp_path, run):
     count = len(effects_of(stopped(tmp_path / "clean"), run))

@@ -122,7 +122,7 @@ def test_both_tokens_outlast_interrupted_attempts_with_two_inviters(before_the_j
     assert admitters(world, last, "d") == [last]
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_node_becomes_a_voter_with_the_keys_for_its_second_inviter(tmp_path):
     world = three_voters(tmp_path)
     world.node("d")
@@ -134,7 +134,7 @@ def test_a_node_becomes_a_voter_with_the_keys_for_its_second_inviter(tmp_path):
     assert document(world, "d", "mesh status")[1]["warnings"] == []
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_refusal_by_a_second_inviter_does_not_spoil_the_first_token(tmp_path):
     world = three_voters(tmp_path)
     first = join_line(world, "d", run(world, "a", "mesh invite"))

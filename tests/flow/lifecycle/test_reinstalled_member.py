@@ -11,7 +11,7 @@ from tests.flow.growing import four_voters, grow, learners, off, the_cluster, th
 from tests.flow.world import SPEC
 from tests.raises import raises
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 
 
 def spec(world, name, called):

@@ -35,7 +35,7 @@ def has_peer(world, at, name):
     return world.loaded(name).address in world.peers(at)
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_removed_voter_says_so_and_a_plain_leave_cleans_up(tmp_path):
     world = four_voters(tmp_path)
     spec = world.host("d").paths.spec
@@ -144,7 +144,7 @@ def test_a_member_that_lacks_the_record_of_the_recovery_key_gets_it_with_its_rem
     assert fresh.loaded("d").is_removed
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_voter_whose_removal_proves_void_serves_again_without_a_warning(tmp_path):
     world = four_voters(tmp_path)
     world.admit("e", by="d")
@@ -160,7 +160,7 @@ def test_a_voter_whose_removal_proves_void_serves_again_without_a_warning(tmp_pa
     assert (voters(world), codes(world, "e")) == ("abce", [])
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_two_members_that_were_removed_while_off_are_told_of_that_possibility(fresh):
     fresh.mesh("abcde", mode="cloud")
     die(fresh, "de")

@@ -112,7 +112,7 @@ def remedy_for_block(world, name):
     return remedy
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_block_advises_a_recovery_key_if_the_inviter_has_left(tmp_path):
     world = three_members(tmp_path, has_key=False)
     for name in "de":

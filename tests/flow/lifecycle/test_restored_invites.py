@@ -32,7 +32,7 @@ def world(scratch):
 @given
 @arranged
 def invited(scratch):
-    """a has invited c. No member runs etcd, so no disk age is counted."""
+    """a has invited c. No member runs etcd, so no disk counter is counted."""
     world = World(scratch)
     world.mesh("ab", spare="cd", mode="cloud")
     world.tokens["c"] = world.invite("a")

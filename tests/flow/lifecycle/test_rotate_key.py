@@ -280,7 +280,7 @@ def test_a_full_disk_before_the_new_record_interrupts_no_connection(pair):
     assert_rotated(pair, "a", old, "b")
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_the_hint_leads_to_the_full_disk_of_another_member(pair):
     old, other = key_of(pair, "a"), pair.net.nodes["b"]
     other.disk.refuse = Refusing(Trouble.FULL, 0)
@@ -552,7 +552,7 @@ def test_a_rotation_during_the_transfer_fails_the_move_and_loses_no_key(cluster)
     assert signers(cluster) == ["b"]
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_replace_works_while_a_rotation_waits_for_the_dead_members(tmp_path):
     world = replace_kit.three(tmp_path)
     old = key_of(world, "c")

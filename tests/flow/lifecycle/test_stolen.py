@@ -33,7 +33,7 @@ from tests.flow.replace.replace_kit import (
 )
 from tests.flow.threats.threats_kit import intermediate_of, is_peer
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 
 world = given(three)
 with_local = given(three_and_a_local)

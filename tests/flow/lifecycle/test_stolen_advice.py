@@ -8,7 +8,7 @@ from tests.flow.held import warned
 from tests.flow.lifecycle.stolen_kit import lock_out, removed_on_b
 from tests.flow.replace.relay_kit import begin, behind_nat, join_successor, pass_time, printed
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 
 
 def advised(world, host):

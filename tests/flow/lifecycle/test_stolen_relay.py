@@ -27,7 +27,7 @@ from tests.flow.replace.relay_kit import (
 )
 from tests.flow.replace.replace_kit import join, key, machines, member_names, run
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 
 
 @pytest.mark.parametrize("private", ["bc", "bcd"])

@@ -8,7 +8,7 @@ from tests.flow.arranged import given
 from tests.flow.commands import typed
 from tests.flow.monitoring.alerting_kit import HOOK, break_start, two_with_alert_channels
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 two = given(two_with_alert_channels)
 
 

@@ -9,7 +9,7 @@ from tests.flow.commands import document
 from tests.flow.monitoring.outage_kit import events, messages, minutes
 from tests.flow.monitoring.test_lost_quorum import three_with_alert_channels
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 world = given(three_with_alert_channels)
 ALL_DOWN = "a, b and c were down at the same time"
 

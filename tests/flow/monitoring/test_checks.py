@@ -276,7 +276,7 @@ def test_a_name_that_looks_like_an_option_gets_the_rule_that_it_breaks(world):
     assert "do not begin with a hyphen" in results(world)[0][1]
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_service_in_a_crash_loop_is_one_alert(world):
     for status in "2202002202020220020220":
         put_check(world, f"exit {status}")

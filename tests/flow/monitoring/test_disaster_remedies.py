@@ -36,7 +36,7 @@ from tests.flow.network import host_names_kit
 from tests.flow.replace.relay_kit import pass_time, reconnected, relay_dead, successor_joined
 from tests.flow.replace.replace_kit import die, join_line, key, member_names, run, three, with_key
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 
 SCENES = {}
 READS_ONLY = ("keel mesh status", "keel mesh doctor", "journalctl", "keel mesh resolve")
@@ -324,7 +324,7 @@ def restore_lost_keys(scratch):
 @scene
 def restore_newest_disk(scratch):
     world = three(scratch)
-    age = world.host("c").paths.disk_age
+    age = world.host("c").paths.disk_counter
     backup = age.read_bytes()
     world.timers(*"abc", seconds=3600.0, rounds=3)
     age.write_bytes(backup)

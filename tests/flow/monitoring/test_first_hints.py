@@ -18,7 +18,7 @@ from tests.flow.recovery.key_kit import keyed_cluster
 from tests.flow.replace.replace_kit import until_voters
 from tests.flow.threats.threats_kit import admit_key, keep, run
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 
 world = given(three_in_a_cluster)
 keyed = given(keyed_cluster)

@@ -70,7 +70,7 @@ def test_a_lost_quorum_is_alerted_within_two_minutes(world, name, cause):
     assert world.net.clock.monotonic() - lost <= GOAL_SECONDS
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_the_message_about_the_quorum_has_the_voters_whose_last_packets_are_recent(world):
     world.sync("a")
     world.net.clock.sleep(40)
@@ -91,7 +91,7 @@ def test_the_message_about_the_quorum_has_the_voters_whose_last_packets_are_rece
     assert "comes and goes" not in str(world.net.nodes["a"].console.said)
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_the_alert_is_sent_once_and_the_next_sync_resolves_it(world):
     isolate_all(world)
     sync(world, "b")
@@ -123,7 +123,7 @@ def start_etcd(world, names):
 
 
 @pytest.mark.parametrize("name", ["a", "b"], ids=["signer", "other voter"])
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_an_election_causes_no_alert_and_does_not_shorten_the_wait_for_the_next(world, name):
     others = set("abc") - {name}
     for _ in range(2):
@@ -145,7 +145,7 @@ def test_a_sync_forgets_an_election_that_no_tend_has_seen(world):
     assert not world.host("b").paths.leaderless.exists()
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_reboot_of_the_leader_causes_no_alert_even_if_its_network_is_late(world):
     world.etcd.lead("c")
     world.net.nodes["c"].power_off()
@@ -164,7 +164,7 @@ def test_a_reboot_of_the_leader_causes_no_alert_even_if_its_network_is_late(worl
     assert [sent(world, name) for name in "abc"] == [[], [], []]
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_restart_by_keel_causes_no_alert(world):
     for name in "abc":
         assert typed(world, name, "mesh etcd restart")[0] == 0

@@ -21,7 +21,7 @@ from tests.flow.monitoring.outage_kit import (
     two_at_home,
 )
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 OUTAGE = "the site of c and d was running, but cut off from a and b; etcd kept serving"
 
 

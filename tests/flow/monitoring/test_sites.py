@@ -11,7 +11,7 @@ from tests.flow.monitoring.sites_kit import join_at_home, settle, three_sites
 from tests.flow.network.paths_kit import mesh_behind_nat
 from tests.flow.replace.replace_kit import join_line, run
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 HOME = "203.0.113.3"
 LOSS = (
     "etcd stops if the site of c and d is lost: it has 2 of 4 voters, and the quorum is 3."

@@ -66,7 +66,7 @@ def test_no_new_leader_helps_if_every_quorum_has_a_slow_disk(world):
     assert ["etcd leader" in warning["remedy"] for warning in warned(world, "c")] == [False] * 2
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 @cases("samples, alerts", {"one busy minute": (1, []), "slow again": (2, [CODE])})
 def test_an_idle_cluster_raises_an_alert_only_for_a_repeated_verdict(world, samples, alerts):
     for _ in range(samples):

@@ -92,7 +92,7 @@ def test_a_full_database_does_not_resolve_the_alert(world):
     assert (events(world, FILLS), set(events(world, "etcd-full"))) == (["raised"], {"raised"})
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_power_cut_does_not_resolve_the_alert_about_that_member_s_disk(world):
     world.net.nodes["c"].machine.free = 400 * MB
     for _ in range(3):
@@ -106,7 +106,7 @@ def test_a_power_cut_does_not_resolve_the_alert_about_that_member_s_disk(world):
     assert events(world, LOW) == ["raised"]
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 @cases(
     "hour, expected",
     {

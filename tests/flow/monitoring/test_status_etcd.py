@@ -29,7 +29,7 @@ from tests.flow.monitoring.status_kit import down, formed
 from tests.flow.steady import expect
 from tests.flow.world import World
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 
 SPARE = "Without this voter, the etcd cluster has no fault tolerance"
 LISTED = "Until it is removed from etcd, the cluster has no fault tolerance"

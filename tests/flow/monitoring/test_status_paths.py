@@ -21,7 +21,7 @@ from tests.flow.steady import expect
 from tests.flow.world import World
 from tests.monitoring.textfile import exporter_on
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 
 
 @arranged

@@ -18,7 +18,7 @@ from tests.flow.network.paths_kit import one_public_member
 from tests.flow.steady import expect
 from tests.flow.threats.threats_kit import run
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 
 REPLACE_A = "keel mesh replace a --key FILE"
 

@@ -4,7 +4,7 @@ from functools import partial
 
 from keel.mesh.channel import rpc
 from keel.mesh.channel.exchange import HELLO, NO_CONFIRMATION, Hello, HelloAnswer
-from keel.mesh.etcd.rotation import root_copy
+from keel.mesh.etcd.rotation import root_escrow
 from keel.mesh.handlers import dispatch
 from keel.mesh.membership.announced import KINDS_OF_MESSAGE
 from tests.flow.arranged import given
@@ -45,4 +45,4 @@ def test_a_member_of_the_previous_release_gets_no_new_field(world, monkeypatch):
 
 def test_a_member_without_a_self_record_keeps_no_copy(world):
     keep(world, "a", [admit_key(world, "a", "x")])
-    assert {member.name for member in root_copy.keepers(world.loaded("a"))} == {"b", "c"}
+    assert {member.name for member in root_escrow.keepers(world.loaded("a"))} == {"b", "c"}

@@ -17,7 +17,7 @@ from tests.flow.monitoring.warning_causes_kit import hint_of, type_hint
 from tests.flow.network.pending_change_kit import edit, over_ssh
 from tests.flow.replace.replace_kit import join
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 
 world = given(three_in_a_cluster)
 

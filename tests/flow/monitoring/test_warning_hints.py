@@ -10,7 +10,7 @@ from tests.flow.growing import days, three_in_a_cluster
 from tests.flow.held import codes
 from tests.flow.monitoring.warning_causes_kit import hint_of, type_hint
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 
 world = given(three_in_a_cluster)
 

@@ -82,7 +82,7 @@ def test_a_blocked_signer_is_not_said_to_be_down(world):
     assert "no node can join etcd" not in blocked["text"]
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_former_signer_is_not_told_to_destroy_the_last_copy_of_the_root_key(tmp_path):
     world = three_voters(tmp_path, has_key=False)
     export = signer_kit.export(world)

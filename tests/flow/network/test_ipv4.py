@@ -164,7 +164,7 @@ def test_a_replacement_mentions_the_guests_of_a_member_with_ipv4(world, dead, ma
     assert any("docs/guests.md" in caution for caution in cautions) == may_have_guests
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_the_successor_of_a_relay_gets_its_address_when_the_dead_member_is_removed(tmp_path):
     world = relay_kit.reconnected(tmp_path)
     configure(world, "bx")
@@ -243,7 +243,7 @@ def test_a_later_network_inside_the_range_is_reported(world):
     assert doctor_kit.detail(world, "routes") == SEE_BELOW
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 @pytest.mark.parametrize("name", ["b.keel b", "b.ipv4.keel"])
 def test_an_edited_line_with_the_address_of_an_earlier_range_is_reported(world, name):
     file = world.host("a").paths.hosts
@@ -386,7 +386,7 @@ def test_a_differing_range_is_reported_on_both_sides_and_not_routed(world):
     assert codes(world, "a") == codes(world, "c") == []
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_colliding_name_cannot_join_and_an_earlier_collision_ends_with_another_range(world):
     world.node("d", mode="cloud")
     edit(world, "d", "name: d", f"name: {colliding_name(world, 'b')}")

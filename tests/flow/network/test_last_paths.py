@@ -5,7 +5,7 @@ import pytest
 from keel.mesh.reach import last_paths
 from tests.flow.network.paths_kit import one_public_member
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 
 
 def unreachable(world, name, responding):

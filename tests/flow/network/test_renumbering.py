@@ -6,7 +6,7 @@ from keel.mesh.reach import relay_addresses
 from keel.mesh.reach.path_policy import CHECK_SECONDS
 from tests.flow.network.paths_kit import connected, mesh_behind_nat, paths
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 
 
 def number(world, name):

@@ -49,7 +49,7 @@ def refused(world, token):
 
 @pytest.mark.parametrize("by", LEAPS.values(), ids=LEAPS)
 @pytest.mark.parametrize("boots", [False, True], ids=["runs", "boots"])
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_an_invite_outlives_a_leap_of_its_inviters_clock(pair, by, boots):
     if boots:
         pair.net.nodes["a"].power_off()
@@ -115,7 +115,7 @@ def test_a_lone_inviter_trusts_its_clock_once_ntp_agrees_or_after_an_hour(tmp_pa
 
 
 @pytest.mark.parametrize("boots", [False, True], ids=["runs", "boots"])
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_the_grant_of_a_claim_outlives_a_leap_of_the_inviters_clock(pair, boots):
     pair.net.lose("request", source="c", path="/v1/hello", count=999)
     with pytest.raises(KeelError):

@@ -17,7 +17,7 @@ from tests.flow.node.clone_kit import (
     take_turns,
 )
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 world = given(three_voters)
 
 

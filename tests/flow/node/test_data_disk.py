@@ -40,7 +40,7 @@ def test_a_member_with_links_recovers_its_data(world):
     until_voters(world, "abc")
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_node_with_links_joins_and_leaves(world):
     node = world.node("d")
     link_to_disk(world, "d")
@@ -51,7 +51,7 @@ def test_a_node_with_links_joins_and_leaves(world):
     assert list(node.root.glob("disk/keel-etcd/data.left-*"))
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_the_last_survivor_replaces_the_others_once_its_disk_is_mounted(world):
     link_to_disk(world, "c", [DATA])
     die(world, "ab")

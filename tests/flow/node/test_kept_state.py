@@ -195,7 +195,7 @@ def state(node):
     return {str(path.relative_to(node.root)): path.read_bytes() for path in found}
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_the_saved_members_continue_as_one_cluster_without_warnings(world, release):
     resume(world, release)
     refused = {(name, error.rule) for name, error in world.refused}
@@ -222,7 +222,7 @@ def test_every_file_is_read_and_loses_nothing_when_it_is_written_again(world, re
     for path in (*node.paths.mesh.rglob("*.json"), *node.paths.etcd.glob("*.json")):
         add_a_field(path)
     if name in VOTERS:
-        add_a_field(node.paths.disk_age)
+        add_a_field(node.paths.disk_counter)
     before = state(node)
     status.collect_status(node.host)
     assert (State(node.host).authority is not None) == (name == SIGNER[release])
@@ -259,7 +259,7 @@ def write_again(host):
     for invite in load_invites(host):
         save_invite(host, invite)
     host.save(host.paths.etcd_cluster, files.load_cluster(host))
-    host.save(host.paths.disk_age, files.load_disk_age(host))
+    host.save(host.paths.disk_counter, files.load_disk_counter(host))
     host.save(host.paths.reach_hints, address_book.load(host))
     files.save_queue(host, files.load_queue(host))
     host.save(host.paths.learner_log, files.load_learner_log(host))
@@ -277,7 +277,7 @@ def write_certificates_again(host):
     files.save_leaves(host, files.load_leaves(host) or pytest.fail("no leaves"))
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 @pytest.mark.parametrize("release", ["d75afd2"])  # the others have no open invite
 def test_a_token_of_an_earlier_release_lets_a_new_node_in(world, release):
     resume(world, release)
@@ -334,7 +334,7 @@ def test_a_disk_that_was_known_to_be_restored_does_not_start_even_alone(world):
     assert {error.rule for _, error in world.refused} == {"start-restored"}
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_the_saved_certificates_are_renewed_in_time(world, release):
     resume(world, release)
     for _ in range(3):
@@ -347,7 +347,7 @@ def test_the_saved_certificates_are_renewed_in_time(world, release):
         assert leaves.number > 1
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_the_saved_cluster_continues_after_its_certificates_have_expired(world, release):
     world.net.clock.leap(timedelta(days=300).total_seconds())
     resume(world, release)

@@ -52,7 +52,7 @@ def test_the_marker_of_a_running_etcd_is_written_again(world):
     assert marker.read_bytes() == held
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_data_without_a_marker_is_replaced_by_recover(world):
     """The origin of the data is unknown, so `recover` must move the data aside."""
     node = world.net.nodes["c"]
@@ -70,21 +70,26 @@ def test_a_missing_state_directory_is_no_damage(world):
     """A node without any state for etcd is not in a cluster."""
     shutil.rmtree(world.host("c").paths.etcd)
     assert files.load_cluster(world.host("c")).stage is Stage.IDLE
-    assert files.load_disk_age(world.host("c")).counter == 0  # although the spare copy exists
+    assert files.load_disk_counter(world.host("c")).counter == 0  # although the spare copy exists
 
 
-def test_a_disk_age_that_is_deleted_while_the_machine_is_off_is_restored_from_its_copy(world):
+def test_a_disk_counter_that_is_deleted_while_the_machine_is_off_is_restored_from_its_copy(world):
     world.off("c")
-    world.host("c").paths.disk_age.unlink()
+    world.host("c").paths.disk_counter.unlink()
     world.boot("c")
     assert "c" in world.etcd.processes
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_recover_reports_no_damage_on_a_disk_from_before_the_cluster(world):
     world.off("c")
     host, paths = world.host("c"), world.host("c").paths
-    for path in (paths.disk_age, paths.disk_age_copy, paths.etcd_cluster, paths.etcd_record):
+    for path in (
+        paths.disk_counter,
+        paths.disk_counter_copy,
+        paths.etcd_cluster,
+        paths.etcd_record,
+    ):
         path.unlink()
     shutil.rmtree(paths.etcd_marker.parent)
     world.boot("c")

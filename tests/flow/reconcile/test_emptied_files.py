@@ -15,7 +15,7 @@ from keel.results.errors import StateCorrupt
 from tests.fakes.etcd import UNIT
 from tests.flow.world import World
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 
 PLACES = ("var/lib/keel", "var/lib/keel-etcd/marker.json", "etc/etcd/keel")
 TOLD = {

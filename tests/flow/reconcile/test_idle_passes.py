@@ -153,7 +153,7 @@ def test_a_sync_logs_that_it_closed_an_invite(world, journal):
     assert any(line.startswith("Closed the expired invite ") for line in journal("a", SYNC))
 
 
-def test_the_hourly_disk_age_of_another_member_is_not_logged(world, journal):
+def test_the_hourly_disk_counter_of_another_member_is_not_logged(world, journal):
     world.net.clock.sleep(3700)
     world.tend("b")
     known_age = world.member("a", "b").lived

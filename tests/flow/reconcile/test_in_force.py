@@ -164,7 +164,7 @@ def test_a_large_quota_that_no_spec_states_stays_only_if_the_data_needs_it(large
     assert bool(differences(large, "a")) == (used == 1)
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_new_member_gets_a_quota_that_only_the_data_needs(large):
     large.etcd.used = 300 * MB
     apply(large, "abc", "")

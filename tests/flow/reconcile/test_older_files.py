@@ -22,7 +22,7 @@ from tests.flow.arranged import given
 from tests.flow.growing import FOUNDERS, grow, learners, off, three_voters, voters
 from tests.flow.held import crl
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 world = given(three_voters)
 
 

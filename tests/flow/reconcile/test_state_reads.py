@@ -16,7 +16,7 @@ from tests.flow.arranged import begun
 from tests.flow.held import status_json
 from tests.flow.world import World
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 
 
 class WatchedFiles(DurableFiles):

@@ -5,7 +5,7 @@ import shutil
 
 from keel.mesh.etcd.signer import state as signer_state
 from keel.mesh.etcdstate.state import State
-from keel.mesh.recovery import files, key as recovery_key, signer_copy
+from keel.mesh.recovery import files, key as recovery_key, signer_escrow
 from tests.flow.arranged import arranged
 from tests.flow.commands import document, typed
 from tests.flow.growing import three_in_a_cluster
@@ -53,7 +53,7 @@ def stored(world, name):
 
 
 def newest(world, name):
-    return signer_copy.newest(State(world.host(name)))
+    return signer_escrow.newest(State(world.host(name)))
 
 
 def assert_current(world, names, signer="a", key=None):
@@ -62,11 +62,11 @@ def assert_current(world, names, signer="a", key=None):
     assert any(file.name.endswith("root.key") for file in present.files)
     for name in names:
         state = State(world.host(name))
-        wanted = signer_copy.wanted(state)
+        wanted = signer_escrow.wanted(state)
         assert stored(world, name) == {ref.digest for ref in wanted}, name
         assert all(files.load(state.host, ref) for ref in wanted), name
         keys = recovery_key.unlock(state.host, state.node, key or key_file(world))
-        opened = signer_copy.open_newest(state, keys)
+        opened = signer_escrow.open_newest(state, keys)
         assert opened.is_newest, name
         assert (opened.state.signer, opened.state.files) == (present.signer, present.files), name
 

@@ -213,7 +213,7 @@ def test_a_public_key_is_not_taken_for_a_file_name(world):
     assert store.load(world.host("a")) is None
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 @pytest.mark.parametrize("is_named", [False, True])
 def test_killed_before_any_effect_the_command_completes_when_it_is_run_again(tmp_path, is_named):
     for number in range(300):

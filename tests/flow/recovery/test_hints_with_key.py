@@ -7,7 +7,7 @@ from tests.flow.commands import document, typed
 from tests.flow.recovery.key_kit import key_file, keyed_cluster, type_first
 from tests.flow.threats.threats_kit import run
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 
 world = given(keyed_cluster)
 

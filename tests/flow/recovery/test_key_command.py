@@ -33,7 +33,7 @@ from tests.flow.recovery.key_kit import (
 )
 from tests.flow.threats.threats_kit import run, three_without_etcd
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 
 plain = given(three_without_etcd, has_key=False)
 cluster = given(three_in_a_cluster, has_key=False)

@@ -94,7 +94,7 @@ def test_a_key_for_keel_s_own_format_works_in_each_form(world):
         encryption.decrypt(host, copy, saved, saved.with_suffix(".db"))
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 @pytest.mark.parametrize(
     "line",
     [

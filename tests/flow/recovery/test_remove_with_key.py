@@ -30,7 +30,7 @@ from tests.flow.threats.threats_kit import (
     three_without_etcd,
 )
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 
 plain = given(three_without_etcd, has_key=False)
 mesh = given(keyed_mesh)

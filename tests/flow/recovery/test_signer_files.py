@@ -27,7 +27,7 @@ def exported(world):
     return f"{export(world)} --passphrase-file {words}"
 
 
-SOURCES = [key, backup, pytest.param(exported, marks=pytest.mark.lives)]
+SOURCES = [key, backup, pytest.param(exported, marks=pytest.mark.simulated_hours)]
 
 
 @pytest.mark.parametrize("source", SOURCES)

@@ -5,7 +5,7 @@ import pytest
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import dsse, record_builder
 from keel.mesh.membership.records import SIGNER_COPY
-from keel.mesh.recovery import signer_copy
+from keel.mesh.recovery import signer_escrow
 from keel.values.record_types import replace
 from tests.cases import cases
 from tests.factories_mesh import nonce
@@ -23,7 +23,7 @@ from tests.flow.recovery.key_kit import (
 )
 from tests.flow.threats.threats_kit import keep, run, three_without_etcd
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 
 plain = given(three_without_etcd, has_key=False)
 cluster = given(three_in_a_cluster, has_key=False)
@@ -152,7 +152,7 @@ def test_a_mesh_without_members_has_no_senior_member(fresh):
     fresh.mesh("a", mode="cloud")
     keep(fresh, "a", [own_removal(fresh, "a")])
     assert recovery(fresh, "a")["remedy"] == "create a new mesh"
-    assert signer_copy.wanted(State(fresh.host("a"))) == []
+    assert signer_escrow.wanted(State(fresh.host("a"))) == []
 
 
 def own_removal(world, name):

@@ -8,10 +8,10 @@ from keel.mesh.etcd.signer import record as signer_record
 from tests.fakes.etcd import UNIT
 from tests.flow.etcd.rotation.rotation_kit import trusted
 from tests.flow.etcd.signer.missed_kit import assert_caught_up, rounds
-from tests.flow.recovery.test_copy_first import REPLACE_NOW, root_not_copied
+from tests.flow.recovery.test_escrow_first import REPLACE_NOW, root_not_copied
 from tests.flow.replace.replace_kit import die, five, join_all, key, replace, run
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 
 
 def test_a_new_signer_replaces_the_root_that_the_stolen_signer_has_made(tmp_path):

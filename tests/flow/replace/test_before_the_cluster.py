@@ -7,7 +7,7 @@ from tests.flow.held import warned
 from tests.flow.replace.replace_kit import die, join_all, replace, until_voters
 from tests.flow.world import World
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 
 
 def test_the_last_survivor_of_the_first_start_begins_a_new_one(tmp_path):

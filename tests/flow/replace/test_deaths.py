@@ -31,7 +31,7 @@ from tests.flow.replace.replace_kit import (
 )
 from tests.flow.world import World
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 
 
 def export_credentials(world, at, name):

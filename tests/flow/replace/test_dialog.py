@@ -22,7 +22,7 @@ from tests.flow.replace.replace_kit import (
     until_voters,
 )
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 world = given(signer_dead)
 
 

@@ -37,7 +37,7 @@ from tests.flow.replace.replace_kit import (
 )
 from tests.flow.world import SPEC
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 
 
 def old_name(world):

@@ -33,7 +33,7 @@ from tests.flow.replace.replace_kit import (
 )
 from tests.flow.world import SPEC, World
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 
 
 def labels(output):

@@ -38,7 +38,7 @@ from tests.flow.replace.replace_kit import (
     tokens,
 )
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 
 
 def steps(result):

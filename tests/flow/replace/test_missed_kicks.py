@@ -3,12 +3,12 @@
 import pytest
 
 from keel.mesh.etcdstate.state import State
-from keel.mesh.recovery import signer_copy
+from keel.mesh.recovery import signer_escrow
 from keel.places.unit_names import FAST_TIMER
 from tests.flow.arranged import given
 from tests.flow.replace.replace_kit import run, three
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 world = given(three)
 
 
@@ -34,21 +34,21 @@ def sign_certificate(world):
 
 def announce_copy(world):
     sign_certificate(world)
-    signer_copy.maintain(State(world.host("a")))
+    signer_escrow.maintain(State(world.host("a")))
     world.sync("a")
 
 
 def test_the_signer_publishes_a_certificate_that_it_signed_during_a_pass(world):
-    before = signer_copy.newest(State(world.host("a")))
+    before = signer_escrow.newest(State(world.host("a")))
     assert is_followed_by_a_pass(world, "a", lambda: sign_certificate(world))
     assert not is_followed_by_a_pass(world, "a")
-    assert signer_copy.newest(State(world.host("a"))).counter == before.counter + 1
+    assert signer_escrow.newest(State(world.host("a"))).counter == before.counter + 1
 
 
 def test_a_member_fetches_a_copy_that_was_announced_during_a_pass(world):
     assert is_followed_by_a_pass(world, "b", lambda: announce_copy(world))
     assert not is_followed_by_a_pass(world, "b")
-    assert not signer_copy.is_due(State(world.host("b")))
+    assert not signer_escrow.is_due(State(world.host("b")))
 
 
 def test_a_copy_that_no_member_has_does_not_keep_the_fast_timer_running(world):
@@ -56,7 +56,7 @@ def test_a_copy_that_no_member_has_does_not_keep_the_fast_timer_running(world):
     world.kicks.clear()
     world.net.nodes["a"].power_off()
     assert not is_followed_by_a_pass(world, "b")
-    assert signer_copy.is_due(State(world.host("b")))
+    assert signer_escrow.is_due(State(world.host("b")))
 
 
 def test_a_file_that_is_damaged_during_a_pass_is_left_to_the_next_pass(world):

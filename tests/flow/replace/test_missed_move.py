@@ -7,7 +7,7 @@ from tests.flow.commands import document, typed
 from tests.flow.etcd.signer.move_and_replace_kit import obeyed, rounds, signs_for_all
 from tests.flow.replace.replace_kit import key, replace, run, three
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 
 
 def after_the_move(scratch, dead):

@@ -29,7 +29,7 @@ from tests.flow.replace.replace_kit import (
 )
 from tests.flow.world import World
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 
 NEW_ADDRESS = IPv6Address("2001:db8:77::2")
 

@@ -27,7 +27,7 @@ from tests.flow.replace.replace_kit import (
     with_key,
 )
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 
 
 def test_an_interrupted_command_that_cannot_continue_lets_another_member_finish(tmp_path):

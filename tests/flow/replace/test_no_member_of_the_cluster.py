@@ -4,9 +4,9 @@ import re
 
 import pytest
 
+from tests.conventions.docs_kit import REPOSITORY
 from tests.flow.commands import document
 from tests.flow.replace.replace_kit import die, join, key, run, three, tokens, until_voters
-from tests.house.docs_kit import REPOSITORY
 
 NAMES = {"berlin": "a", "oslo": "b", "paris": "c"}
 
@@ -30,7 +30,7 @@ def test_the_manual_has_every_command(tmp_path):
     assert all(line.startswith(start) for line, start in zip(lines, expected, strict=True))
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_the_steps_end_with_the_data_in_a_new_cluster(tmp_path):
     world = three(tmp_path)
     run(world, "b", "mesh etcd backup now")

@@ -28,7 +28,7 @@ from tests.flow.replace.replace_kit import (
 )
 from tests.flow.world import SPEC
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 
 
 def join_as_a(world):

@@ -25,7 +25,7 @@ from tests.flow.replace.replace_kit import (
     without_etcd,
 )
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 world = given(signer_dead)
 
 

@@ -23,7 +23,7 @@ from tests.flow.replace.replace_kit import (
     until_voters,
 )
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 
 
 def is_member(world, at, host):

@@ -24,7 +24,7 @@ from tests.flow.replace.replace_kit import (
     with_key,
 )
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 
 
 def lose_root_key(world, name):

@@ -23,7 +23,7 @@ from tests.flow.replace.replace_kit import (
     tokens,
 )
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 world = given(signer_dead)
 
 OBJECTIONS = {"replace-busy", "replace-overtaken", "replace-elsewhere"}

@@ -21,7 +21,7 @@ from tests.flow.replace.replace_kit import (
     until_voters,
 )
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 
 
 def test_the_inviter_replaces_a_member_and_the_others_ask_for_a_key(tmp_path):

@@ -8,7 +8,7 @@ from keel.mesh.channel import exchange, limits
 from keel.mesh.handlers import etcd
 from keel.mesh.membership.records import KINDS
 from keel.system.channel_server import PATHS
-from tests.house.docs_kit import DOCS, REPOSITORY
+from tests.conventions.docs_kit import DOCS, REPOSITORY
 
 SECURITY = (REPOSITORY / "SECURITY.md").read_text()
 PROTOCOL = (DOCS / "protocol.md").read_text()

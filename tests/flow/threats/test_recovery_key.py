@@ -11,7 +11,7 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import dsse, record_builder
 from keel.mesh.membership.key_pairs import unseal
 from keel.mesh.membership.records import ADMISSION, KEY_REMOVAL, KINDS, RECOVERY_KEY
-from keel.mesh.recovery import files, key as recovery_key, signer_copy
+from keel.mesh.recovery import files, key as recovery_key, signer_escrow
 from keel.results.errors import BadSignature
 from keel.values.record_types import replace
 from tests import factories_mesh
@@ -39,7 +39,7 @@ from tests.flow.threats.threats_kit import (
 )
 from tests.membership import recovery_kit as unit
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 
 world = given(keyed_mesh)
 cluster = given(keyed_cluster)
@@ -188,7 +188,7 @@ def test_a_replaced_key_opens_nothing_that_the_members_store(cluster):
 def test_the_key_and_a_member_give_the_root_s_key_and_lasting_power(cluster):
     stolen = key_file(cluster)
     keys = recovery_key.unlock(cluster.host("c"), cluster.loaded("c"), stolen)
-    opened = signer_copy.open_newest(State(cluster.host("c")), keys)
+    opened = signer_escrow.open_newest(State(cluster.host("c")), keys)
     (root,) = signer_state.authorities(opened.state)
     assert {certs.fingerprint(root.certificate)} == roots_at(cluster, "a")
     run(cluster, "a", f"mesh recovery-key {key_file(cluster, 'new.key')} --replace --key {stolen}")

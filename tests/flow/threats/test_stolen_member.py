@@ -4,7 +4,7 @@ import pytest
 
 from keel.mesh.etcd.ca import enrol
 from keel.mesh.etcd.signer import move
-from keel.mesh.etcdmsg import savereceived
+from keel.mesh.etcdmsg import save_received
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import files
 from keel.mesh.membership import dsse, members, record_builder, roster
@@ -131,7 +131,7 @@ def test_a_member_without_etcd_gets_a_certificate_authority_for_etcd(cluster):
     host, node = cluster.host("x"), cluster.loaded("x")
     assert not cluster.member("a", "x").capable
     key = files.new_key(host, certs.Algorithm.P256)
-    request = savereceived.enrolment(host, node.mesh, node.identity.signing, key)
+    request = save_received.enrolment(host, node.mesh, node.identity.signing, key)
     grant = enrol.request_grant(host, node, cluster.member("x", "a"), request, node.key)
     (root,) = files.load_roots(cluster.host("a"))
     assert certs.is_issued_by(certs.parse_certificate(grant.intermediate), root)
@@ -190,7 +190,7 @@ def test_keys_that_it_admitted_before_its_removal_stay_and_can_only_be_blocked(w
         assert address not in world.peers(name)
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_keys_that_it_admits_after_it_was_voted_out_still_vote(world):
     """Here the thief has the founder a, which only votes can remove. d was off during the vote, so
     it still has a's WireGuard peer, and passes a's records on."""

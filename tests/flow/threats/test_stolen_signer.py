@@ -86,7 +86,7 @@ def test_a_signer_that_uses_up_the_epochs_can_have_no_successor(world):
         assert signer_at(world, name) == "a"
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 @pytest.mark.parametrize("has_export", [True, False], ids=["with an export", "without"])
 def test_a_signer_that_is_cut_off_is_voted_out_and_its_root_replaced(world, has_export):
     stolen = roots_at(world, "a")
@@ -132,7 +132,7 @@ def test_an_export_makes_any_member_the_signer(world):
     assert [signer_at(world, name) for name in "abc"] == ["c", "c", "c"]
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_an_export_is_worthless_once_the_root_is_replaced(world):
     stolen = roots_at(world, "a")
     run(world, "a", "mesh etcd replace-ca-now --confirm a")

@@ -26,7 +26,7 @@ from msgspec import Struct
 from keel.formats import codec
 from keel.mesh.etcd.backup import copy_names, encryption, snapshots
 from keel.mesh.etcd.backup.copy_names import DirectoryRequest, DirectoryResult, Series
-from keel.mesh.etcd.ids import id_text
+from keel.mesh.etcd_ids import id_text
 from keel.mesh.node import launcher, store
 from keel.mesh.node.store import Node
 from keel.ports import Host

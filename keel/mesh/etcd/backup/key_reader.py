@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from functools import cache, partial
 
 from keel.mesh.etcd.backup.retries import retried
-from keel.mesh.etcd.errors import Cause, GrpcCode, cause_of
+from keel.mesh.etcd_errors import Cause, GrpcCode, cause_of
 from keel.ports import Clock
 from keel.ports.etcd import EtcdApi, KeyPage, KeyValue
 from keel.results.errors import EtcdError

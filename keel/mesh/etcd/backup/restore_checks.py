@@ -23,8 +23,8 @@ from keel.mesh.etcd.backup.compare import one_line, printable
 from keel.mesh.etcd.backup.restore_batches import OPERATION_BYTES, Batch
 from keel.mesh.etcd.backup.restore_writes import MAX_WINDOW_BYTES
 from keel.mesh.etcd.ca.health_probe import capable_others
-from keel.mesh.etcd.errors import Cause, cause_of
-from keel.mesh.etcdmsg.formmessages import REPORT, Measure, Measured
+from keel.mesh.etcd_errors import Cause, cause_of
+from keel.mesh.etcdmsg.form_messages import REPORT, Measure, Measured
 from keel.mesh.membership.members import Member, quota_of
 from keel.mesh.node.store import Node
 from keel.ports import Host

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from typing import TypeVar
 
-from keel.mesh.etcd.errors import is_transient
+from keel.mesh.etcd_errors import is_transient
 from keel.ports import Clock, Deadline
 from keel.results.errors import EtcdError
 

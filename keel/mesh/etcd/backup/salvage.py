@@ -19,8 +19,8 @@ from pathlib import Path
 from typing import BinaryIO
 
 from keel.mesh.etcd.backup import raft_log, snapshots
-from keel.mesh.etcd.ids import member_name, peer_url
-from keel.mesh.etcdmsg.clustermessages import LogAnswer, Term, TermsAnswer
+from keel.mesh.etcd_ids import member_name, peer_url
+from keel.mesh.etcdmsg.cluster_messages import LogAnswer, Term, TermsAnswer
 from keel.mesh.etcdstate import files
 from keel.ports import Host
 from keel.results import rule_names

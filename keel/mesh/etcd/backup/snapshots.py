@@ -33,8 +33,8 @@ from pathlib import Path
 
 from keel.mesh.etcd.backup import retention
 from keel.mesh.etcd.backup.retention import Snapshot
-from keel.mesh.etcd.errors import DISABLE_USERS, Cause, cause_of, corrupt_members
 from keel.mesh.etcd.local import status as local_status
+from keel.mesh.etcd_errors import DISABLE_USERS, Cause, cause_of, corrupt_members
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.node import store
 from keel.ports import Deadline, Host, Pace

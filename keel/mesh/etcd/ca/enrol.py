@@ -17,9 +17,9 @@ from datetime import timedelta
 from keel.mesh import etcdstate
 from keel.mesh.channel import rpc
 from keel.mesh.etcd.ca import signing
-from keel.mesh.etcdmsg import Enroll, EnrollAnswer, Grant, TakeGrant, TakeGrantAnswer, savereceived
+from keel.mesh.etcdmsg import Enroll, EnrollAnswer, Grant, TakeGrant, TakeGrantAnswer, save_received
 from keel.mesh.etcdpki import certs
-from keel.mesh.etcdstate import Queued, Wanted, entry_of, files, reservationfile
+from keel.mesh.etcdstate import Queued, Wanted, entry_of, files, reservation_file
 from keel.mesh.etcdstate.remedies import trust_signer
 from keel.mesh.etcdstate.signer import candidates, is_published, signer_member, why_no_signer
 from keel.mesh.etcdstate.state import State
@@ -50,7 +50,7 @@ def get_certificate(state: State) -> StepResult:
     if state.intermediate is not None and state.roots:
         forget_request(state, Wanted.ENROL, node.key)
         return nothing("this node has its intermediate certificate")
-    forming = State(host).authority is not None and reservationfile.load(host) is not None
+    forming = State(host).authority is not None and reservation_file.load(host) is not None
     if forming and not is_published(host, node):
         why = "`keel mesh etcd form` has not finished. If it was interrupted, run it again"
         return waits(Waiting(what=what, waiting_for="the operator", why=why))
@@ -76,7 +76,7 @@ def enrol(host: Host, node: Node, what: str) -> Waiting | None:
         trusted = may_ask(node.trust, signer.key)
         try:
             with store.locked(host):
-                savereceived.store_grant(host, node, grant, trusted=trusted)
+                save_received.store_grant(host, node, grant, trusted=trusted)
         except Refused as refusal:
             if refusal.rule != rule_names.GRANT_ROOT_UNKNOWN or trusted:
                 raise
@@ -88,13 +88,13 @@ def enrol(host: Host, node: Node, what: str) -> Waiting | None:
 
 def enrolment(host: Host, node: Node) -> bytes:
     _, key = files.request_key(host)
-    return savereceived.enrolment(host, node.mesh, node.identity.signing, key)
+    return save_received.enrolment(host, node.mesh, node.identity.signing, key)
 
 
 def grant_self(host: Host, node: Node) -> None:
     with store.locked(host):
         granted = signing.grant(host, node, enrolment(host, node))
-        savereceived.store_grant(host, node, granted, trusted=True)
+        save_received.store_grant(host, node, granted, trusted=True)
 
 
 def relay(state: State) -> StepResult:
@@ -149,7 +149,7 @@ def accept_grant(host: Host, node: Node, grant: Grant, sender: SigningKey) -> Ta
     with store.locked(host):
         if existing := files.load_intermediate(host):
             return TakeGrantAnswer(intermediate=certs.serial_of(existing[1].certificate))
-        reserved = reservationfile.in_force(host)
+        reserved = reservation_file.in_force(host)
         if reserved is not None and reserved.by != sender and not files.load_roots(host):
             raise Refused(
                 "reserved-for-another",
@@ -157,7 +157,7 @@ def accept_grant(host: Host, node: Node, grant: Grant, sender: SigningKey) -> Ta
                 "wait until `keel mesh etcd form` has finished on that member. keel retries"
                 " automatically",
             )
-        checked = savereceived.store_grant(host, node, grant, trusted=may_ask(node.trust, sender))
+        checked = save_received.store_grant(host, node, grant, trusted=may_ask(node.trust, sender))
     return TakeGrantAnswer(intermediate=certs.serial_of(checked.intermediate))
 
 

@@ -24,7 +24,7 @@ from keel.formats import codec
 from keel.mesh.etcd.ca import enrol
 from keel.mesh.etcd.local import plan as local_plan, service as local_etcd
 from keel.mesh.etcdpki import certs
-from keel.mesh.etcdpki.renewalpolicy import ChainView, Term
+from keel.mesh.etcdpki.renewal_policy import ChainView, Term
 from keel.mesh.etcdstate import Stage, files, numbered
 from keel.mesh.etcdstate.signer import algorithm, lost, lost_refusal, signing_root
 from keel.mesh.etcdstate.state import State

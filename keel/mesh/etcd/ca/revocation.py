@@ -27,7 +27,7 @@ from keel.mesh.channel.handler_types import Request
 from keel.mesh.etcd.ca import signing
 from keel.mesh.etcd.local import plan as local_plan, service as local_etcd
 from keel.mesh.etcdmsg import KIND_REVOCATION, Revocation, Revoke, RevokeAnswer
-from keel.mesh.etcdmsg.verifygrants import SEE_STATUS, open_request
+from keel.mesh.etcdmsg.verify_grants import SEE_STATUS, open_request
 from keel.mesh.etcdpki import certs, crls
 from keel.mesh.etcdpki.certs import Authority, Serial
 from keel.mesh.etcdpki.crls import CRL_LIFE, Crl, Reason, Revoked, unite

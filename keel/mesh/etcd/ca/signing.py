@@ -23,7 +23,7 @@ from ipaddress import IPv6Address
 
 from keel.mesh import etcdpki
 from keel.mesh.etcdmsg import KIND_ENROLMENT, Enrolment, Grant, seal_by_root
-from keel.mesh.etcdmsg.verifygrants import ASK_AGAIN, open_request, rejected_as
+from keel.mesh.etcdmsg.verify_grants import ASK_AGAIN, open_request, rejected_as
 from keel.mesh.etcdpki import Request, certs, check_request, crls
 from keel.mesh.etcdpki.certs import Algorithm, Authority, Generation
 from keel.mesh.etcdpki.ledger import (

@@ -39,15 +39,15 @@ from keel.mesh.etcd.cluster.learner_plan import (
     ScaleView,
 )
 from keel.mesh.etcd.cluster.quorum_policy import ClusterMember, removal_of, unhealthy_voters
-from keel.mesh.etcd.errors import NAMELESS
-from keel.mesh.etcd.ids import id_text
-from keel.mesh.etcd.local import data_copy
+from keel.mesh.etcd.local import data_transfer
 from keel.mesh.etcd.local.plan import until_change_confirmed, until_clock
-from keel.mesh.etcdmsg import PlaceAnswer, ReplaceAnswer, savereceived
+from keel.mesh.etcd_errors import NAMELESS
+from keel.mesh.etcd_ids import id_text
+from keel.mesh.etcdmsg import PlaceAnswer, ReplaceAnswer, save_received
 from keel.mesh.etcdpki.ledger import live_grant
 from keel.mesh.etcdstate import Wanted, files
 from keel.mesh.etcdstate.bootstraps import BootstrapMember
-from keel.mesh.etcdstate.learnerlog import LearnerLog
+from keel.mesh.etcdstate.learner_log import LearnerLog
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import Member
 from keel.mesh.node import clock_check, removed, self_record, store, units
@@ -97,7 +97,7 @@ def take_snapshot(state: State) -> ClusterSnapshot | Waiting:
 def _candidates(state: State, answers: Answers) -> list[Candidate]:
     """Return the nodes that may become learners, and the members that await a replacement."""
     replacing = {member.key for member, answer in answers.items() if answer.replacing}
-    if savereceived.wants_replacement(state.host, state.node.key):
+    if save_received.wants_replacement(state.host, state.node.key):
         replacing.add(state.node.key)
     ready = bootstrap.candidates(state, answers)
     replacing -= {candidate.member.key for candidate in ready}
@@ -345,8 +345,10 @@ def _refuse_copying(
     host: Host, node: Node, learner: ClusterMember, etcd: member_list.MemberList
 ) -> None:
     """A learner's etcd does not respond before it has the data. Either end may report the copy."""
-    receiving = data_copy.ask(host, node, [m for m in store.others(node) if m.key == learner.key])
-    if receiving or learner.name in data_copy.ask_receivers(host, node, etcd.leader_at):
+    receiving = data_transfer.ask(
+        host, node, [m for m in store.others(node) if m.key == learner.key]
+    )
+    if receiving or learner.name in data_transfer.ask_receivers(host, node, etcd.leader_at):
         raise Refused(
             "replace-learner-answers",
             f"cannot replace the learner {learner.name}: its etcd is copying the data",

@@ -30,8 +30,8 @@ from keel.mesh.etcd.cluster.bootstrap_plan import (
 )
 from keel.mesh.etcd.local import status as local_status
 from keel.mesh.etcd.local.plan import until_change_confirmed, until_clock
-from keel.mesh.etcdmsg import ClusterRecord, TakeRecord, TakeRecordAnswer, savereceived
-from keel.mesh.etcdmsg.signedrecords import KIND_CLUSTER, new_record, seal_by_root
+from keel.mesh.etcdmsg import ClusterRecord, TakeRecord, TakeRecordAnswer, save_received
+from keel.mesh.etcdmsg.signed_records import KIND_CLUSTER, new_record, seal_by_root
 from keel.mesh.etcdpki import bundle, certs, crls
 from keel.mesh.etcdpki.ledger import first_granted, live_grant
 from keel.mesh.etcdstate import RecordState, Stage, bootstraps, files
@@ -111,7 +111,7 @@ def _not_begun(
     state, attempt = State(host), bootstraps.under_way(log, removed)
     if attempt is None:
         return None
-    record = savereceived.current_record(state)
+    record = save_received.current_record(state)
     if record and record.formation == attempt.formation:
         return None
     return attempt if any(member.key == state.node.key for member in attempt.members) else None
@@ -166,7 +166,7 @@ def _advance(host: Host, node: Node) -> StepResult:
         )
     told: tuple[str, ...] = ()
     if record is not None:
-        epoch = savereceived.parse_record(record).epoch
+        epoch = save_received.parse_record(record).epoch
         lacking = [m for m in answers if not answers[m].sees_leader and answers[m].epoch < epoch]
         told = _announce(host, node, record, lacking)
     if isinstance(decision, Waiting) and not told:
@@ -261,7 +261,7 @@ def _update_log(host: Host, node: Node) -> BootstrapLog:
     """
     state = State(host)
     log = bootstraps.confirm(state.bootstrap_log, *(member.key for member in node.view.members))
-    cluster, record = state.cluster, savereceived.current_record(state)
+    cluster, record = state.cluster, save_received.current_record(state)
     own = record if record and record.formation == cluster.formation and not log.formed else None
     if own and own.state is RecordState.NEW and cluster.stage is Stage.STARTING:
         log = _with_attempt_of(own, node, log)
@@ -377,13 +377,13 @@ def sign(
 def _record_for(host: Host, node: Node, attempt: BootstrapAttempt) -> bytes:
     """Store and return an unexpired record of the attempt. Sign a new record if necessary."""
     state = State(host)
-    record = savereceived.current_record(state)
+    record = save_received.current_record(state)
     raw = state.raw_record
     valid = record and record.formation == attempt.formation and record.expires > host.clock.now()
     if raw is None or not valid:
         raw = sign(host, node, RecordState.NEW, formation=attempt.formation)
     # An unchanged record is stored too: keel may have been killed before it wrote the stage.
-    savereceived.store_record(host, node, raw)
+    save_received.store_record(host, node, raw)
     return raw
 
 
@@ -402,7 +402,7 @@ def _announce(
 
     The message includes the roster records of all listed members, which a receiver may lack.
     """
-    listed = savereceived.parse_record(record).members
+    listed = save_received.parse_record(record).members
     introductions: list[bytes] = []
     for member in node.view.members:
         if member.address in listed:

@@ -22,7 +22,7 @@ from datetime import datetime
 
 from msgspec import Struct
 
-from keel.mesh.etcd.ids import bootstrap_cluster_id, cluster_token
+from keel.mesh.etcd_ids import bootstrap_cluster_id, cluster_token
 from keel.mesh.etcdstate import bootstraps
 from keel.mesh.etcdstate.bootstraps import BOOTSTRAP_SIZE, BootstrapMember
 from keel.mesh.membership.majority import is_majority

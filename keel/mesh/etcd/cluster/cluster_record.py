@@ -21,7 +21,7 @@ from keel.mesh.etcd.ca import signing
 from keel.mesh.etcd.ca.health_probe import Answers
 from keel.mesh.etcd.cluster import bootstrap, learner_plan, member_list
 from keel.mesh.etcd.cluster.member_list import Members
-from keel.mesh.etcdmsg import ClusterRecord, TakeRecord, savereceived
+from keel.mesh.etcdmsg import ClusterRecord, TakeRecord, save_received
 from keel.mesh.etcdpki import bundle, certs
 from keel.mesh.etcdstate import RecordState, Stage, files, is_behind
 from keel.mesh.etcdstate.state import State
@@ -45,14 +45,14 @@ def spread(state: State, listed: Members, answers: Answers) -> tuple[str, ...]:
         # An idle member has lost its state (D1).
         if has_started.get(member.address) and answer.stage is not Stage.IDLE
     }
-    record = savereceived.current_record(state)
+    record = save_received.current_record(state)
     all_have = record and all(answer.epoch >= record.epoch for answer in started.values())
     settled = all_have and all(has_started.values())
     if record and settled and not _is_outdated(state, record, listed):
         return ()
     with store.locked(host):
         shared, lacking = _shared_record(State(host, node), listed, started)
-        epoch = savereceived.parse_record(shared).epoch
+        epoch = save_received.parse_record(shared).epoch
         records = dict.fromkeys(lacking, shared) | {
             member: sign(host, node, listed, learner=member.key)
             for member, answer in answers.items()
@@ -81,7 +81,7 @@ def _shared_record(state: State, listed: Members, answers: Answers) -> tuple[byt
     A new record is signed if necessary.
     """
     host, node = state.host, state.node
-    record = savereceived.current_record(state)
+    record = save_received.current_record(state)
     raw = state.raw_record
     lacking = list(answers)
     if record and raw and not _is_outdated(state, record, listed):
@@ -99,7 +99,7 @@ def _shared_record(state: State, listed: Members, answers: Answers) -> tuple[byt
     # With an old cluster.json, `store_record` would refuse the record.
     has_old_state = is_behind(state.cluster, files.ask_marker(host))
     if node.address in member_list.addresses(listed) and not has_old_state:
-        savereceived.store_record(host, node, raw)
+        save_received.store_record(host, node, raw)
     else:
         host.files.write(host.paths.etcd_record, raw)  # Otherwise the next pass would sign again.
     return raw, lacking

@@ -26,10 +26,10 @@ from keel.mesh.channel import broadcast, rpc
 from keel.mesh.etcd.ca.health_probe import capable_others
 from keel.mesh.etcd.cluster import member_list, restart
 from keel.mesh.etcd.cluster.learner_promotion import MAX_LAG
-from keel.mesh.etcd.local import data_copy, in_use, work
-from keel.mesh.etcd.local.copy_progress import how_to_end
+from keel.mesh.etcd.local import data_transfer, in_use, work
 from keel.mesh.etcd.local.quota_policy import FILLING_PERCENT, how_to_raise, percent
-from keel.mesh.etcdmsg.formmessages import REPORT, Measure, Measured
+from keel.mesh.etcd.local.transfer_progress import how_to_end
+from keel.mesh.etcdmsg.form_messages import REPORT, Measure, Measured
 from keel.mesh.etcdstate.signer import verified_signer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import commands
@@ -120,7 +120,7 @@ def _refuse_sender(host: Host, node: Node, databases: Sequence[Database]) -> Non
 
     def refuse(db: Database) -> None:
         try:
-            names = data_copy.ask_receivers(host, node, db.address)
+            names = data_transfer.ask_receivers(host, node, db.address)
         except EtcdError as error:
             raise Refused(
                 "space-unhealthy",
@@ -203,7 +203,7 @@ def defragment_own(host: Host, node: Node, own: EtcdStatus | None) -> StepResult
             return nothing("this member is the leader, and is defragmented after the others")
     _refuse_small_disk(node.name, own, host.machine.free_bytes(host.paths.etcd_data.parent))
     what = "the defragmentation of this member"
-    waiting = data_copy.until_sent(host, node, what) or restart.in_turn(
+    waiting = data_transfer.until_sent(host, node, what) or restart.in_turn(
         host, node, lambda: _defragment(host, LOCALHOST, LOCALHOST, node.name), what=what
     )
     if waiting is not None:

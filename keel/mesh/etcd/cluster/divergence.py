@@ -31,15 +31,14 @@ from keel.formats import codec
 from keel.mesh.channel import rpc, silence
 from keel.mesh.channel.handler_types import Request
 from keel.mesh.channel.worker_api import MAX_ANSWER_BYTES, WorkerRequest
-from keel.mesh.etcd.backup import held_copy, salvage
+from keel.mesh.etcd.backup import held_data, salvage
 from keel.mesh.etcd.ca import health_probe
 from keel.mesh.etcd.cluster import divergence_policy as policy, member_list
-from keel.mesh.etcd.cluster.divergence_policy import Hashed, Verdict, Witness
-from keel.mesh.etcd.errors import corrupt_members
+from keel.mesh.etcd.cluster.divergence_policy import Agreement, CommitSample, Hashed
 from keel.mesh.etcd.local import (
     corruption,
-    data_copy,
     data_hash,
+    data_transfer,
     database_link,
     failure,
     fork_check,
@@ -48,8 +47,9 @@ from keel.mesh.etcd.local import (
 )
 from keel.mesh.etcd.local.data_hash import PATIENT_SECONDS
 from keel.mesh.etcd.local.status import LIST_SECONDS, LocalStatus
+from keel.mesh.etcd_errors import corrupt_members
 from keel.mesh.etcdmsg import Ask
-from keel.mesh.etcdmsg.clustermessages import TermsAnswer
+from keel.mesh.etcdmsg.cluster_messages import TermsAnswer
 from keel.mesh.etcdstate import Stage
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.majority import is_majority
@@ -69,7 +69,7 @@ TERMS_SECONDS = 120.0
 REST_SECONDS = 600.0  # The pause after a comparison of the logs that has decided nothing.
 START_SECONDS = 30.0  # An ordinary start is not compared.
 
-Verdicts = Mapping[IPv6Address, Verdict]
+Verdicts = Mapping[IPv6Address, Agreement]
 NOT_DUE = "no comparison with the other voters is due"
 NO_DIFFERENCE = "found no difference from the other voters' data"
 NOT_COMPARABLE = (
@@ -104,13 +104,13 @@ def check(state: State, local: LocalStatus) -> StepResult:
     return nothing(NOT_DUE)
 
 
-def _load_held(state: State) -> Witness | None:
+def _load_held(state: State) -> CommitSample | None:
     """Return the witness of the held copy. Abandoned data is not compared."""
     host, cluster = state.host, state.cluster
-    held = store.load_optional(host, Witness, host.paths.held_witness)
+    held = store.load_optional(host, CommitSample, host.paths.held_witness)
     if held and (held.cluster_id, held.attempt) != (cluster.cluster_id, cluster.attempt):
         if held.cluster_id == cluster.cluster_id:  # The operator has recovered this member.
-            held_copy.keep_as_snapshot(host, held.taken, held.cluster_id)
+            held_data.keep_as_snapshot(host, held.taken, held.cluster_id)
         _release(host)
         return None
     if held is None and cluster.stage is Stage.FORMED and (old := database_link.replaced(host)):
@@ -126,7 +126,7 @@ def _hold(state: State, own: EtcdStatus) -> None:
     host = state.host
     witness = _witness(state, own.raft_index, _own_hash(host))
     try:
-        held_copy.take(host, own)
+        held_data.take(host, own)
     except KeelError as error:
         host.console.say(f"etcd: cannot save the data while there is no leader: {error.summary()}")
         database_link.create(host)
@@ -135,27 +135,27 @@ def _hold(state: State, own: EtcdStatus) -> None:
 
 def _release(host: Host) -> None:
     host.files.remove(host.paths.held_snapshot)
-    held_copy.remove_partial(host)
+    held_data.remove_partial(host)
     database_link.renew(host)
     host.files.remove(host.paths.held_witness)
     host.files.remove(host.paths.logs_compared)  # The next copy is compared without a pause.
 
 
-def _compare_held(state: State, local: LocalStatus, held: Witness) -> StepResult:
+def _compare_held(state: State, local: LocalStatus, held: CommitSample) -> StepResult:
     host, own = state.host, local.status
     verdict = _compare(state, local, held)
-    if verdict is Verdict.OPEN:
+    if verdict is Agreement.OPEN:
         return nothing("too few voters have responded to compare this member's data")
     present = None
-    if verdict is not Verdict.SAME and own is not None and not local.stalled:
+    if verdict is not Agreement.SAME and own is not None and not local.stalled:
         present = _compare(state, local, _witness(state, own.raft_index, _own_hash(host)))
-    if Verdict.DIFFERS in (verdict, present):
+    if Agreement.DIFFERS in (verdict, present):
         # The leader may have replaced the whole database, so that the member is healthy again.
-        return _give_up(state, held, must_stop=present is not Verdict.SAME)
-    if verdict is Verdict.UNCLEAR:
-        held_copy.keep_as_snapshot(host, held.taken, held.cluster_id)
+        return _give_up(state, held, must_stop=present is not Agreement.SAME)
+    if verdict is Agreement.UNCLEAR:
+        held_data.keep_as_snapshot(host, held.taken, held.cluster_id)
     _release(host)
-    return done(NOT_COMPARABLE) if verdict is Verdict.UNCLEAR else nothing(NO_DIFFERENCE)
+    return done(NOT_COMPARABLE) if verdict is Agreement.UNCLEAR else nothing(NO_DIFFERENCE)
 
 
 def _forked_index(state: State) -> int | None:
@@ -187,20 +187,20 @@ def _is_stuck(state: State) -> bool:
     if unit.restarts > failure.USUAL_RETRIES:
         return True
     is_long = unit.active == "activating" and host.clock.monotonic() - loaded.at > START_SECONDS
-    return is_long and not data_copy.incoming(host, state.node, unit)
+    return is_long and not data_transfer.incoming(host, state.node, unit)
 
 
 def _compare_stuck(state: State, local: LocalStatus) -> StepResult:
     """A member whose log conflicts with the leader's accepts no entry, not even for its start."""
     host, own = state.host, local.status
     witness = _witness(state, own.raft_index, _own_hash(host)) if own else _witness(state, 0)
-    if _compare(state, local, witness) is Verdict.DIFFERS:
+    if _compare(state, local, witness) is Agreement.DIFFERS:
         return _give_up(state, witness, must_stop=True)
     return nothing(NO_DIFFERENCE)
 
 
-def _witness(state: State, index: int, data: Hashed | None = None) -> Witness:
-    return Witness(
+def _witness(state: State, index: int, data: Hashed | None = None) -> CommitSample:
+    return CommitSample(
         cluster_id=state.cluster.cluster_id or EtcdClusterId(0),
         attempt=state.cluster.attempt,
         taken=state.host.clock.now(),
@@ -216,36 +216,36 @@ def _own_hash(host: Host) -> Hashed | None:
         return None
 
 
-def _compare(state: State, local: LocalStatus, witness: Witness) -> Verdict:
+def _compare(state: State, local: LocalStatus, witness: CommitSample) -> Agreement:
     """Compare with the other voters. Raise Refused if they differ, but are too few to decide."""
     host, node = state.host, state.node
     known = member_list.best_known(host, local.status, _responding(state))
     if local.status is None and not known.leader:
-        return Verdict.OPEN  # The start waits for a quorum.
+        return Agreement.OPEN  # The start waits for a quorum.
     listed = (one.address for one in known.members if not one.learner)
     voters = [at for at in listed if at is not None and at != node.address]
     verdicts = {at: _ask_etcd(host, at, witness) for at in voters}
     verdict = policy.of_cluster(verdicts.values())
     serves = local.status is not None and not local.stalled
-    if verdict is not Verdict.DIFFERS and not (serves and _needs_no_logs(host, local, verdict)):
+    if verdict is not Agreement.DIFFERS and not (serves and _needs_no_logs(host, local, verdict)):
         verdicts |= _ask_for_logs(state, witness, verdicts)
         verdict = policy.of_cluster(verdicts.values())
-    differing = [at for at in voters if verdicts[at] is Verdict.DIFFERS]
-    is_useless = verdict is Verdict.DISPUTED and not serves and not _leads(host, LOCALHOST)
+    differing = [at for at in voters if verdicts[at] is Agreement.DIFFERS]
+    is_useless = verdict is Agreement.DISPUTED and not serves and not _leads(host, LOCALHOST)
     if is_useless and any(_leads(host, at) for at in differing):
-        return Verdict.DIFFERS  # No quorum can use this follower (D1).
-    if verdict is Verdict.DISPUTED or (
-        verdict is Verdict.DIFFERS and data_hash.find_disagreement(host, differing)
+        return Agreement.DIFFERS  # No quorum can use this follower (D1).
+    if verdict is Agreement.DISPUTED or (
+        verdict is Agreement.DIFFERS and data_hash.find_disagreement(host, differing)
     ):
         raise _disputed(state, differing)
     return verdict
 
 
-def _needs_no_logs(host: Host, local: LocalStatus, verdict: Verdict) -> bool:
+def _needs_no_logs(host: Host, local: LocalStatus, verdict: Agreement) -> bool:
     """Only a member that completes a write now can wait for a later comparison."""
-    if verdict is Verdict.OPEN and local.status is not None:
+    if verdict is Agreement.OPEN and local.status is not None:
         return work.is_working(host.etcd_at(LOCALHOST), local.status.applied_index)
-    return verdict is Verdict.SAME
+    return verdict is Agreement.SAME
 
 
 def _leads(host: Host, address: IPv6Address) -> bool:
@@ -256,39 +256,39 @@ def _leads(host: Host, address: IPv6Address) -> bool:
     return status.leader == status.member_id
 
 
-def _ask_etcd(host: Host, address: IPv6Address, witness: Witness) -> Verdict:
+def _ask_etcd(host: Host, address: IPv6Address, witness: CommitSample) -> Agreement:
     if silence.was_silent(host, address):
-        return Verdict.OPEN
+        return Agreement.OPEN
     etcd = host.etcd_at(address)
     try:
         first = etcd.look(timeout_seconds=LIST_SECONDS)
         is_current = first.members is not None  # The voter has completed a linearizable read.
         if first.cluster_id != witness.cluster_id:
-            return Verdict.OPEN
+            return Agreement.OPEN
         if etcd.status(timeout_seconds=LIST_SECONDS).raft_index < witness.index and is_current:
-            return Verdict.DIFFERS
+            return Agreement.DIFFERS
         if witness.data is None:
-            return Verdict.UNCLEAR
+            return Agreement.UNCLEAR
         own, other = witness.data, Hashed(*etcd.data_hash(timeout_seconds=PATIENT_SECONDS))
         # At a compaction's own revision, etcd returns the hash from before that compaction.
         if other.revision > own.revision > own.compacted == other.compacted:
             other = Hashed(*etcd.data_hash(revision=own.revision, timeout_seconds=PATIENT_SECONDS))
     except EtcdError:
-        return Verdict.OPEN
+        return Agreement.OPEN
     return policy.of_hashes(own, other, is_current=is_current)
 
 
-def _ask_for_logs(state: State, witness: Witness, verdicts: Verdicts) -> Verdicts:
+def _ask_for_logs(state: State, witness: CommitSample, verdicts: Verdicts) -> Verdicts:
     """Equal data does not prove equal logs, because an entry need not change a key. A voter that
     seems to lag is asked too, because no read completes while a diverged member is the leader."""
     host, node = state.host, state.node
-    undecided = (at for at, one in verdicts.items() if one is not Verdict.DIFFERS)
+    undecided = (at for at, one in verdicts.items() if one is not Agreement.DIFFERS)
     addresses = (at for at in undecided if not silence.was_silent(host, at))
     responding = list(filter(None, map(node.view.by_address, addresses)))
     if not responding:
         return {}
     if last_pass.age(host, host.paths.logs_compared) < REST_SECONDS:
-        return {member.address: Verdict.OPEN for member in responding}
+        return {member.address: Agreement.OPEN for member in responding}
     try:
         own = salvage.read_terms(host, before_copy=witness.index or None)
     except KeelError:
@@ -297,15 +297,17 @@ def _ask_for_logs(state: State, witness: Witness, verdicts: Verdicts) -> Verdict
     if not witness.index:  # etcd does not respond, so only the log has its commit index.
         from_log = replace(witness, index=own.commit)
         found = {one.address: _ask_etcd(host, one.address, from_log) for one in responding}
-    asked = (one for one in responding if found.get(one.address) is not Verdict.DIFFERS)
+    asked = (one for one in responding if found.get(one.address) is not Agreement.DIFFERS)
     requests = dict.fromkeys(asked, Ask())
     replies = rpc.call_all(host, node, requests, TERMS, TermsAnswer, timeout_seconds=TERMS_SECONDS)
     for member, reply in replies.items():
-        verdict = Verdict.OPEN if isinstance(reply, KeelError) else policy.of_terms(own, reply.body)
-        was_open = verdicts[member.address] is Verdict.OPEN  # Equal terms replace no hash.
-        if verdict is Verdict.DIFFERS or not (was_open or verdict is Verdict.UNCLEAR):
+        verdict = (
+            Agreement.OPEN if isinstance(reply, KeelError) else policy.of_terms(own, reply.body)
+        )
+        was_open = verdicts[member.address] is Agreement.OPEN  # Equal terms replace no hash.
+        if verdict is Agreement.DIFFERS or not (was_open or verdict is Agreement.UNCLEAR):
             found[member.address] = verdict
-    if rpc.bodies(replies) and Verdict.DIFFERS not in (*found.values(), *verdicts.values()):
+    if rpc.bodies(replies) and Agreement.DIFFERS not in (*found.values(), *verdicts.values()):
         last_pass.stamp(host, host.paths.logs_compared)
     return found
 
@@ -328,19 +330,19 @@ def _disputed(state: State, differing: list[IPv6Address]) -> Refused:
     )
 
 
-def _give_up(state: State, witness: Witness, *, must_stop: bool) -> StepResult:
+def _give_up(state: State, witness: CommitSample, *, must_stop: bool) -> StepResult:
     host = state.host
     if must_stop:
         host.units.stop(ETCD_UNIT)
     said = ["the other voters lack writes that this member has committed"]
     try:
-        if file := held_copy.keep_as_diverged(host, witness.taken, is_stopped=must_stop):
+        if file := held_data.keep_as_diverged(host, witness.taken, is_stopped=must_stop):
             said.append(f"Saved this member's data in {file}")
     except KeelError as error:
         if not must_stop or database_link.replaced(host):
             raise
         said.append(f"Cannot save a snapshot: {error.summary()}")
-        said.append(f"Kept the database as {held_copy.keep_database(host, witness.taken)}")
+        said.append(f"Kept the database as {held_data.keep_database(host, witness.taken)}")
     if must_stop:
         aside = corruption.set_aside(host, corruption.DIVERGED)
         said.append(f"Stopped etcd, and moved its data to {aside}")

@@ -17,7 +17,7 @@ from enum import Enum, auto
 
 from msgspec import Struct
 
-from keel.mesh.etcdmsg.clustermessages import TermsAnswer
+from keel.mesh.etcdmsg.cluster_messages import TermsAnswer
 from keel.mesh.membership.majority import is_majority
 from keel.values.record_types import StateRecord
 from keel.values.types import EtcdClusterId
@@ -31,7 +31,7 @@ class Hashed(Struct, frozen=True):
     value: int
 
 
-class Witness(StateRecord, frozen=True, kw_only=True):
+class CommitSample(StateRecord, frozen=True, kw_only=True):
     """What this member had committed at one moment. `data` is None if etcd gave no hash."""
 
     cluster_id: EtcdClusterId
@@ -41,7 +41,7 @@ class Witness(StateRecord, frozen=True, kw_only=True):
     data: Hashed | None = None
 
 
-class Verdict(Enum):
+class Agreement(Enum):
     """The result of a comparison with one voter, or with the cluster."""
 
     SAME = auto()
@@ -51,41 +51,41 @@ class Verdict(Enum):
     DISPUTED = auto()  # Some voters differ, and too few respond to form a majority.
 
 
-def of_hashes(own: Hashed, other: Hashed, *, is_current: bool) -> Verdict:
+def of_hashes(own: Hashed, other: Hashed, *, is_current: bool) -> Agreement:
     """`other` is the voter's hash at the same revision, or its newest if it lacks that revision."""
     if other.revision < own.revision or other.compacted < own.compacted:
-        return Verdict.DIFFERS if is_current else Verdict.OPEN
+        return Agreement.DIFFERS if is_current else Agreement.OPEN
     if (own.revision, own.compacted) != (other.revision, other.compacted):
-        return Verdict.UNCLEAR
-    return Verdict.SAME if own == other else Verdict.DIFFERS
+        return Agreement.UNCLEAR
+    return Agreement.SAME if own == other else Agreement.DIFFERS
 
 
-def of_terms(own: TermsAnswer, other: TermsAnswer) -> Verdict:
+def of_terms(own: TermsAnswer, other: TermsAnswer) -> Agreement:
     """Two committed entries with the same index must have the same term."""
     if own.cluster != other.cluster:
-        return Verdict.OPEN
+        return Agreement.OPEN
     first, last = max(own.first, other.first), min(own.commit, other.commit)
     changes = {first, *(term.first for term in (*own.terms, *other.terms))}
     if any(_term_at(own, at) != _term_at(other, at) for at in changes if first <= at <= last):
-        return Verdict.DIFFERS
+        return Agreement.DIFFERS
     if other.commit < own.commit:
-        return Verdict.OPEN
-    return Verdict.SAME if first <= last else Verdict.UNCLEAR
+        return Agreement.OPEN
+    return Agreement.SAME if first <= last else Agreement.UNCLEAR
 
 
 def _term_at(log: TermsAnswer, index: int) -> int:
     return next((term.number for term in reversed(log.terms) if term.first <= index), 0)
 
 
-def of_cluster(others: Collection[Verdict]) -> Verdict:
+def of_cluster(others: Collection[Agreement]) -> Agreement:
     """Combine the verdicts of all other voters."""
     count, voters = Counter(others), len(others) + 1
-    if is_majority(count[Verdict.DIFFERS], of=voters):
-        return Verdict.DIFFERS
-    if is_majority(count[Verdict.SAME] + 1, of=voters):
-        return Verdict.SAME
-    if count[Verdict.DIFFERS]:
-        return Verdict.DISPUTED
-    if is_majority(count[Verdict.SAME] + count[Verdict.UNCLEAR] + 1, of=voters):
-        return Verdict.UNCLEAR
-    return Verdict.OPEN
+    if is_majority(count[Agreement.DIFFERS], of=voters):
+        return Agreement.DIFFERS
+    if is_majority(count[Agreement.SAME] + 1, of=voters):
+        return Agreement.SAME
+    if count[Agreement.DIFFERS]:
+        return Agreement.DISPUTED
+    if is_majority(count[Agreement.SAME] + count[Agreement.UNCLEAR] + 1, of=voters):
+        return Agreement.UNCLEAR
+    return Agreement.OPEN

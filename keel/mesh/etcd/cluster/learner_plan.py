@@ -18,7 +18,7 @@ from keel.mesh.etcd.cluster import learner_promotion
 from keel.mesh.etcd.cluster.bootstrap_plan import Candidate
 from keel.mesh.etcd.cluster.quorum_policy import ClusterMember, unhealthy_voters
 from keel.mesh.etcdstate import Queue, Queued, Wanted
-from keel.mesh.etcdstate.learnerlog import LearnerLog, PendingLearner, RetiredMember
+from keel.mesh.etcdstate.learner_log import LearnerLog, PendingLearner, RetiredMember
 from keel.results.outcome import Waiting
 from keel.values.record_types import replace
 from keel.values.types import EtcdMemberId, SigningKey

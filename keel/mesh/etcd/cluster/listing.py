@@ -6,7 +6,7 @@ from ipaddress import IPv6Address
 from msgspec import Struct
 
 from keel.mesh.etcd.cluster import learner_plan
-from keel.mesh.etcd.errors import Cause
+from keel.mesh.etcd_errors import Cause
 from keel.ports.etcd import EtcdMember
 from keel.values.types import LOCALHOST
 

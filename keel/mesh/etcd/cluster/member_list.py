@@ -29,12 +29,12 @@ from keel.mesh.etcd.cluster.listing import (
     Source as Source,
 )
 from keel.mesh.etcd.cluster.quorum_policy import ClusterMember
-from keel.mesh.etcd.errors import NAMELESS, Cause, cause_of, corrupt_members
-from keel.mesh.etcd.ids import id_text, member_id, peer_url
 from keel.mesh.etcd.local import data_hash, plan as local_plan, status as local_status
-from keel.mesh.etcdmsg import savereceived
+from keel.mesh.etcd_errors import NAMELESS, Cause, cause_of, corrupt_members
+from keel.mesh.etcd_ids import id_text, member_id, peer_url
+from keel.mesh.etcdmsg import save_received
 from keel.mesh.etcdstate import RecordState
-from keel.mesh.etcdstate.learnerlog import EtcdHealth
+from keel.mesh.etcdstate.learner_log import EtcdHealth
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import Member
 from keel.mesh.node import store
@@ -91,7 +91,7 @@ def best_known(host: Host, own: EtcdStatus | None, voters: Etcds) -> MemberList:
         with contextlib.suppress(EtcdError):  # A learner refuses, and so does a stopping etcd.
             copy = host.etcd_at(LOCALHOST).listed(timeout_seconds=local_status.LIST_SECONDS)
             return MemberList(members=copy, source=Source.STALE)
-    record = savereceived.current_record(State(host))
+    record = save_received.current_record(State(host))
     if record is None:
         return MemberList()
     is_new = record.state is RecordState.NEW

@@ -20,8 +20,8 @@ from keel.mesh.channel import broadcast, rpc
 from keel.mesh.etcd.backup import daily
 from keel.mesh.etcd.ca import enrol
 from keel.mesh.etcd.cluster import add_learners, non_member, replacement_checks
-from keel.mesh.etcd.local import disk_age, status as local_status
-from keel.mesh.etcdmsg import AskPlace, AskReplace, PlaceAnswer, ReplaceAnswer, savereceived
+from keel.mesh.etcd.local import disk_counter, status as local_status
+from keel.mesh.etcdmsg import AskPlace, AskReplace, PlaceAnswer, ReplaceAnswer, save_received
 from keel.mesh.etcdstate import Queued, Stage, Wanted, files
 from keel.mesh.etcdstate.signer import lost_refusal, revive_or_replace, signer_member
 from keel.mesh.etcdstate.state import State
@@ -109,7 +109,7 @@ def recover(host: Host, spec: Spec, node: Node) -> Done[str] | Waiting:
             raise Refused("replace-not-capable", *unable)
         replacement_checks.refuse_replacing(host, serves=local_status.serves(host, patiently=True))
         clock_check.refuse_wrong_clock(host)
-        if host.dry_run or not savereceived.wants_replacement(host, node.key):
+        if host.dry_run or not save_received.wants_replacement(host, node.key):
             # A refusal must leave no request behind.
             answer = _ask_signer(host, node, dry_run=True)
             host.begin(Plan(steps=(*answer.steps, *OWN_STEPS)))
@@ -150,9 +150,9 @@ def _fetch_record(host: Host, node: Node) -> Done[str] | Waiting:
         why = answer.why or "the signer has not sent the list of etcd members yet"
         return Waiting(what=NEW_PLACE, waiting_for=answer.waiting_for or "the signer", why=why)
     with after_change(), store.locked(host):  # The signer has changed etcd's member list.
-        disk_age.jump_ahead(host, node)
+        disk_counter.jump_ahead(host, node)
         _leave_other_cluster(State(host, node), answer.record)
-        savereceived.store_record(host, node, answer.record)
+        save_received.store_record(host, node, answer.record)
         queue = files.load_queue(host)
         files.save_queue(host, etcdstate.dequeue(queue, Wanted.REPLACE, node.key))
     return Done(value="the signer added this member to etcd again as a learner")
@@ -161,10 +161,10 @@ def _fetch_record(host: Host, node: Node) -> Done[str] | Waiting:
 def _leave_other_cluster(state: State, raw: bytes) -> None:
     """Abandon this node's cluster if the signer's record is of another cluster (M1)."""
     host, cluster = state.host, state.cluster
-    if cluster.formation in (None, savereceived.parse_record(raw).formation):
+    if cluster.formation in (None, save_received.parse_record(raw).formation):
         return
-    abandoned = savereceived.without_cluster(cluster)
-    savereceived.verify(state, abandoned, raw)
+    abandoned = save_received.without_cluster(cluster)
+    save_received.verify(state, abandoned, raw)
     host.overlay.stop()
     host.save(host.paths.etcd_cluster, abandoned)
 

@@ -20,17 +20,17 @@ from ipaddress import IPv6Address
 
 from msgspec import Struct
 
+from keel.mesh import etcd_ids
 from keel.mesh.channel import broadcast
-from keel.mesh.etcd import ids as etcd_ids
 from keel.mesh.etcd.backup import daily
 from keel.mesh.etcd.ca import revocation
 from keel.mesh.etcd.ca.health_probe import Answers, probe_capable
 from keel.mesh.etcd.cluster import member_list, quorum_policy
 from keel.mesh.etcd.cluster.member_list import NoQuorum, Source, endpoints
 from keel.mesh.etcd.cluster.quorum_policy import ClusterMember, Override, QuorumImpact
-from keel.mesh.etcd.errors import DISABLE_USERS
 from keel.mesh.etcd.local import plan as local_plan, start_guard, status as local_status
-from keel.mesh.etcdmsg import savereceived
+from keel.mesh.etcd_errors import DISABLE_USERS
+from keel.mesh.etcdmsg import save_received
 from keel.mesh.etcdpki.crls import Reason
 from keel.mesh.etcdstate import RecordState, Stage
 from keel.mesh.etcdstate.state import State
@@ -228,7 +228,7 @@ def _may_list_removed(host: Host, node: Node, *, ask_others: bool) -> bool:
         return False
     listed = member_list.read_list(host)
     if isinstance(listed, NoQuorum):
-        record = savereceived.current_record(State(host))
+        record = save_received.current_record(State(host))
         return ask_others or record is None or any(address in gone for address in record.members)
     return any(member.address in gone for member in listed.members)
 
@@ -243,13 +243,13 @@ def refuse_unlisted(host: Host, node: Node) -> None:
     if host.units.state(ETCD_UNIT).active == "active":
         return
     if cluster.stage is Stage.STARTING:  # The guard refuses too, but only in the journal.
-        record = savereceived.current_record(state)
+        record = save_received.current_record(state)
         if (
             record is not None
             and record.state is RecordState.EXISTING
             and host.overlay.data_state() is not DataState.PRESENT
             and start_guard.started_before(host, cluster)
-            and not savereceived.wants_replacement(host, node.key)
+            and not save_received.wants_replacement(host, node.key)
             and start_guard.served_before(
                 host.etcd_at, record, node.address, endpoints(probe_capable(state))
             )
@@ -333,7 +333,7 @@ def _in_cluster(state: State) -> bool:
 
 
 def recorded(state: State) -> tuple[IPv6Address, ...]:
-    record = savereceived.current_record(state)
+    record = save_received.current_record(state)
     return record.members if record is not None else ()
 
 
@@ -381,7 +381,7 @@ def _guess_members(host: Host, node: Node, answers: Answers) -> tuple[ClusterMem
         known = member_list.best_known(host, local_status.status(host), ())
         # No member is healthy without a leader.
         members = member_list.identify(node, known.members, {})
-        record = savereceived.current_record(State(host))
+        record = save_received.current_record(State(host))
         if known.source is Source.RECORD and record and record.state is RecordState.EXISTING:
             # One member may be a learner, and the record does not say which. That has the same
             # effect on the quorum as an additional voter that is unreachable.

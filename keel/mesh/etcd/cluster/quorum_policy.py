@@ -21,7 +21,7 @@ from ipaddress import IPv6Address
 
 from msgspec import Struct
 
-from keel.mesh.etcdstate.learnerlog import EtcdHealth
+from keel.mesh.etcdstate.learner_log import EtcdHealth
 from keel.mesh.membership.majority import majority_of
 from keel.mesh.membership.members import View
 from keel.mesh.membership.roster import Roster

@@ -25,18 +25,18 @@ from keel.mesh.etcd.backup.salvage import REVISION_BUMP
 from keel.mesh.etcd.backup.snapshots import SnapshotNote
 from keel.mesh.etcd.ca import health_probe
 from keel.mesh.etcd.cluster import member_list, non_member, reset_checks, reset_record
-from keel.mesh.etcd.errors import Cause, cause_of
-from keel.mesh.etcd.ids import cluster_token
 from keel.mesh.etcd.local import (
     data_identity,
-    disk_age,
+    disk_counter,
     fence,
     service as local_etcd,
     status as local_status,
 )
-from keel.mesh.etcdmsg import Ask, ClusterRecord, savereceived, verifygrants
-from keel.mesh.etcdmsg.clustermessages import LOG, AskReset, LogAnswer, ResetAnswer
-from keel.mesh.etcdmsg.savereceived import without_cluster
+from keel.mesh.etcd_errors import Cause, cause_of
+from keel.mesh.etcd_ids import cluster_token
+from keel.mesh.etcdmsg import Ask, ClusterRecord, save_received, verify_grants
+from keel.mesh.etcdmsg.cluster_messages import LOG, AskReset, LogAnswer, ResetAnswer
+from keel.mesh.etcdmsg.save_received import without_cluster
 from keel.mesh.etcdstate import Reset, Stage, files
 from keel.mesh.etcdstate.remedies import BEFORE_A_RESET, PATRONI_STEPS
 from keel.mesh.etcdstate.signer import signer_member
@@ -111,7 +111,7 @@ def survey(
     if _in_progress(host, node) is not None:
         return Survey(plan=SWITCH)
     commit_confirm.refuse_pending(host)  # This node could not accept the new cluster record.
-    record = savereceived.current_record(State(host))
+    record = save_received.current_record(State(host))
     if record is None and not has_log(host):
         raise _no_cluster(host)
     gone = {find(node.view, name) for name in dead}
@@ -161,7 +161,7 @@ def _possible_voters(
     """
     served = (answer for answer in answers.values() if answer.stage is Stage.FORMED)
     has_newer = any(answer.epoch > record.epoch for answer in served)
-    is_outdated = has_newer or disk_age.is_restored(host, node)
+    is_outdated = has_newer or disk_counter.is_restored(host, node)
     return [
         member
         for member in node.view.members
@@ -215,7 +215,7 @@ def resume(state: State) -> StepResult:
             host.files.remove(leftover)
         if reset_record.has_ended(state):
             with store.locked(host):
-                disk_age.jump_ahead(host, state.node)
+                disk_counter.jump_ahead(host, state.node)
         return reset_record.follow(state)
     _swap_data(host, begun)
     if not _serves(host):
@@ -250,9 +250,9 @@ def load_begun(host: Host, path: Path) -> Reset | None:
     begun = host.load(Reset, path)
     if begun is not None:
         try:
-            verifygrants.read_record(begun.record, files.load_roots(host))
+            verify_grants.read_record(begun.record, files.load_roots(host))
         except Refused as error:
-            if not savereceived.is_of_old_root(begun.record, files.load_roots(host)):
+            if not save_received.is_of_old_root(begun.record, files.load_roots(host)):
                 raise StateCorrupt(path, error.summary()) from error
     return begun
 
@@ -264,7 +264,7 @@ def inspect_own_data(host: Host) -> LogAnswer:
     log = salvage.inspect_data(host)
     # No voter has the ID 0. So the log of a restored disk is compared, but counts for no voter.
     has_old_state = etcdstate.is_behind(files.load_cluster(host), files.load_marker(host))
-    is_restored = has_old_state or disk_age.is_restored(host, store.require(host))
+    is_restored = has_old_state or disk_counter.is_restored(host, store.require(host))
     return replace(log, member=0) if is_restored else log
 
 
@@ -285,7 +285,7 @@ def _in_progress(host: Host, node: Node) -> Reset | None:
     begun = load_begun(host, host.paths.etcd_reset)
     newest = reset_record.newest(State(host, node)) if begun else None
     if begun and newest:
-        record = savereceived.parse_record(begun.record)
+        record = save_received.parse_record(begun.record)
         if newest.formation != record.formation and newest.epoch > record.epoch:
             return None
     return begun
@@ -296,19 +296,19 @@ def _swap_data(host: Host, signed: Reset) -> None:
 
     The start guard refuses every start in between, because the marker and cluster.json disagree.
     """
-    record = savereceived.parse_record(signed.record)
+    record = save_received.parse_record(signed.record)
     with store.locked(host):
         cluster = files.load_cluster(host)
         if cluster.formation == record.formation:
             return
-        new_cluster = savereceived.apply_record(without_cluster(cluster), signed.record)
+        new_cluster = save_received.apply_record(without_cluster(cluster), signed.record)
         if not etcdstate.matches(files.load_marker(host), new_cluster):
             host.units.stop(ETCD_UNIT)
             host.overlay.set_data_aside(host.clock.now().strftime("%Y%m%dT%H%M%SZ"))
             host.save(host.paths.etcd_marker, etcdstate.marker_for(new_cluster))
         if host.files.exists(host.paths.etcd_next_data):
             host.files.rename(host.paths.etcd_next_data, host.paths.etcd_data)
-        disk_age.jump_ahead(host, store.require(host))
+        disk_counter.jump_ahead(host, store.require(host))
         host.files.write(host.paths.etcd_record, signed.record)
         host.save(host.paths.etcd_cluster, new_cluster)
 
@@ -332,7 +332,7 @@ def _begin(
         salvage.make_data(host, file, node.address, cluster_token(node.mesh, formation))
         raw = _ask_signer(host, node, formation)
         with store.locked(host):
-            savereceived.verify(State(host, node), without_cluster(files.load_cluster(host)), raw)
+            save_received.verify(State(host, node), without_cluster(files.load_cluster(host)), raw)
             begun = Reset(record=raw, revision=note.revision + REVISION_BUMP, keys=note.keys)
             host.files.make_dir(host.paths.copies)
             host.save(host.paths.etcd_reset_copy, begun)

@@ -14,7 +14,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 
 from keel.mesh.etcd.backup.salvage import REVISION_BUMP
 from keel.mesh.etcd.ca.health_probe import Answers, Replies
-from keel.mesh.etcdmsg.clustermessages import LogAnswer
+from keel.mesh.etcdmsg.cluster_messages import LogAnswer
 from keel.mesh.etcdstate.remedies import BEFORE_A_RESET, WITHOUT_DATA
 from keel.mesh.etcdstate.signer import (
     lost,

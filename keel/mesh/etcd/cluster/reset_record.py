@@ -31,11 +31,11 @@ from keel.mesh.etcd.ca import signing
 from keel.mesh.etcd.ca.health_probe import Answers, probe_capable
 from keel.mesh.etcd.cluster import bootstrap, bootstrap_plan, member_list
 from keel.mesh.etcd.local import status as local_status
-from keel.mesh.etcdmsg import savereceived, seal_by_root, verifygrants
-from keel.mesh.etcdmsg.clustermessages import ResetAnswer
+from keel.mesh.etcdmsg import save_received, seal_by_root, verify_grants
+from keel.mesh.etcdmsg.cluster_messages import ResetAnswer
 from keel.mesh.etcdpki.ledger import live_grant
 from keel.mesh.etcdstate import RecordState, Stage, bootstraps, files
-from keel.mesh.etcdstate.learnerlog import LearnerLog
+from keel.mesh.etcdstate.learner_log import LearnerLog
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import Member, list_names
 from keel.mesh.membership.records import RESET, ResetRecord
@@ -90,7 +90,7 @@ def grant(host: Host, node: Node, survivor: Member, formation: FormationId) -> b
             host.save(host.paths.learner_log, LearnerLog())
         record = bootstrap.sign(host, node, RecordState.EXISTING)
         if newest(State(host, node), formation) is None:
-            _publish(host, node, formation, savereceived.parse_record(record).epoch)
+            _publish(host, node, formation, save_received.parse_record(record).epoch)
     units.trigger_sync(host)
     return record
 
@@ -184,7 +184,7 @@ def has_ended(state: State) -> bool:
 
 def is_replaced(state: State) -> bool:
     """Whether a reset has replaced this node's last cluster, even if the node has left it since."""
-    record, last = savereceived.current_record(state), newest(state)
+    record, last = save_received.current_record(state), newest(state)
     if record is None or last is None:
         return False
     return last.formation != record.formation and last.epoch > record.epoch
@@ -250,5 +250,5 @@ def _verified(node: Node, roots: Sequence[x509.Certificate]) -> list[ResetRecord
     for entry in node.roster.entries.values():
         if entry.kind == RESET:
             with contextlib.suppress(Refused):  # Any member can spread a forged record (Y3).
-                resets.append(verifygrants.read_reset(entry.raw, roots))
+                resets.append(verify_grants.read_reset(entry.raw, roots))
     return resets

@@ -33,9 +33,9 @@ from keel.mesh.channel import broadcast, rpc
 from keel.mesh.channel.handler_types import Request
 from keel.mesh.etcd.ca import health_probe
 from keel.mesh.etcd.cluster import member_list
-from keel.mesh.etcd.errors import DISABLE_USERS
-from keel.mesh.etcd.local import data_copy, start_guard, status as local_status
+from keel.mesh.etcd.local import data_transfer, start_guard, status as local_status
 from keel.mesh.etcd.local.status import LocalStatus
+from keel.mesh.etcd_errors import DISABLE_USERS
 from keel.mesh.etcdmsg import PROBE_SECONDS, Ask, RestartAnswer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.majority import is_majority
@@ -99,7 +99,7 @@ def restart(host: Host, node: Node, *, hung: bool = False) -> Waiting | None:
 def is_starting(host: Host, node: Node) -> bool:
     """Whether etcd is copying data, or has neither failed nor begun to serve after a start (S4)."""
     unit = host.units.state(ETCD_UNIT)
-    return unit.comes_up or data_copy.incoming(host, node, unit) is not None
+    return unit.comes_up or data_transfer.incoming(host, node, unit) is not None
 
 
 def not_now(waiting: Waiting) -> Refused:
@@ -116,7 +116,7 @@ def in_turn(
     host: Host, node: Node, act: Callable[[], None], *, what: str = MAINTENANCE, hung: bool = False
 ) -> Waiting | None:
     """Run `act`, which interrupts etcd for a few seconds, once all other voters consent."""
-    if not hung and (copying := data_copy.until_copied(host, node, what)):
+    if not hung and (copying := data_transfer.until_copied(host, node, what)):
         return copying
     turn = Deadline.after(host.clock, TURN_SECONDS)
     while True:
@@ -140,7 +140,7 @@ def in_turn(
 
 def preview(host: Host, node: Node, *, hung: bool = False) -> Plan:
     start_guard.refuse_next_start(host)
-    if not hung and (copying := data_copy.until_copied(host, node, RESTARTING)):
+    if not hung and (copying := data_transfer.until_copied(host, node, RESTARTING)):
         return Plan(waiting=(copying,))
     own = _ask_own(host)
     objection = _ask_voters(host, node, own, RESTARTING) if _needs_consent(own, hung=hung) else None
@@ -248,7 +248,7 @@ def follow_copy(host: Host) -> bool:
 
 def _show_copy(host: Host) -> bool:
     node = store.require(host)
-    if copy := data_copy.incoming(host, node):
+    if copy := data_transfer.incoming(host, node):
         host.console.waiting(f"etcd is {copy.describe(node.view)}")
     return copy is not None
 

@@ -26,7 +26,7 @@ from keel.mesh.etcd.cluster import defragmentation, etcd_install, etcd_package, 
 from keel.mesh.etcd.cluster.defragmentation import Database
 from keel.mesh.etcd.cluster.etcd_install import PACKAGES
 from keel.mesh.etcd.local.series import BESIDE, version_text
-from keel.mesh.etcdmsg.formmessages import REPORT, Measure, Measured
+from keel.mesh.etcdmsg.form_messages import REPORT, Measure, Measured
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.node.store import Node
 from keel.ports import Host

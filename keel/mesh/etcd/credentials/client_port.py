@@ -9,9 +9,9 @@ from keel.mesh.channel import rpc
 from keel.mesh.etcd.ca.renew import WHAT
 from keel.mesh.etcd.credentials import programs
 from keel.mesh.etcdmsg import PROBE_SECONDS, Ask
-from keel.mesh.etcdmsg.credentialmessages import ClientPortAnswer
+from keel.mesh.etcdmsg.credential_messages import ClientPortAnswer
 from keel.mesh.etcdpki import certs, profile
-from keel.mesh.etcdpki.renewalpolicy import Term
+from keel.mesh.etcdpki.renewal_policy import Term
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.etcdstate.signer import algorithm, signer_member, signing_issuer
 from keel.mesh.etcdstate.state import State

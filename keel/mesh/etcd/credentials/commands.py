@@ -18,7 +18,7 @@ from keel.mesh.etcd.credentials import (
 from keel.mesh.etcd.credentials.validity import Validity
 from keel.mesh.etcd.local import service as local_etcd
 from keel.mesh.etcdmsg import Ask
-from keel.mesh.etcdmsg.credentialmessages import LIST, CredentialsAnswer, IssuedCredential, Program
+from keel.mesh.etcdmsg.credential_messages import LIST, CredentialsAnswer, IssuedCredential, Program
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import files, signer
 from keel.mesh.etcdstate.state import State

@@ -30,8 +30,8 @@ from keel.mesh import etcdpki
 from keel.mesh.channel import rpc
 from keel.mesh.etcd.ca import enrol
 from keel.mesh.etcd.local import service as local_etcd
-from keel.mesh.etcdmsg import PROBE_SECONDS, Ask, RevokeAnswer, credentialmessages as messages
-from keel.mesh.etcdmsg.credentialmessages import Program, ProgramsAnswer, SignCredentialAnswer
+from keel.mesh.etcdmsg import PROBE_SECONDS, Ask, RevokeAnswer, credential_messages as messages
+from keel.mesh.etcdmsg.credential_messages import Program, ProgramsAnswer, SignCredentialAnswer
 from keel.mesh.etcdpki import Credential, certs, chain
 from keel.mesh.etcdpki.profile import BACKDATED, CertificateKind
 from keel.mesh.etcdstate import files

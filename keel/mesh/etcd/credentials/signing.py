@@ -17,8 +17,8 @@ from datetime import datetime, timedelta
 
 from keel.mesh import etcdpki
 from keel.mesh.etcd.ca import revocation, signing
-from keel.mesh.etcdmsg import RevokeAnswer, credentialmessages as messages, verifygrants
-from keel.mesh.etcdmsg.credentialmessages import IssuedCredential, Program
+from keel.mesh.etcdmsg import RevokeAnswer, credential_messages as messages, verify_grants
+from keel.mesh.etcdmsg.credential_messages import IssuedCredential, Program
 from keel.mesh.etcdpki import certs, chain, profile
 from keel.mesh.etcdpki.crls import Reason
 from keel.mesh.etcdpki.ledger import (
@@ -62,7 +62,7 @@ def sign(host: Host, member: Member, name: str | None, request: bytes) -> bytes:
     generation = certs.generation_of(authority.certificate)
     ledger = files.load_ledger(host)
     now = host.clock.now()
-    with verifygrants.rejected_as("credential-request", verifygrants.ASK_AGAIN):
+    with verify_grants.rejected_as("credential-request", verify_grants.ASK_AGAIN):
         key = etcdpki.check_request(request).key
     if live_grant(ledger, member.key) is None:
         why = f"{member.display} has no valid intermediate certificate"

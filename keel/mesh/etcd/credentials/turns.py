@@ -57,7 +57,7 @@ class Failure(StateRecord, frozen=True, kw_only=True):
     why: str
 
 
-class Turn(Struct, frozen=True, kw_only=True):
+class CommandTurn(Struct, frozen=True, kw_only=True):
     """The content of /run/keel/program-turn.json. All times are those of the monotonic clock."""
 
     stage: Stage = Stage.IDLE
@@ -83,11 +83,11 @@ class CommandsAnswer(Struct, frozen=True, kw_only=True):
     failed: tuple[NodeName, ...] = ()
 
 
-def load(host: Host) -> Turn:
-    return store.load_optional(host, Turn, host.paths.program_turn) or Turn()
+def load(host: Host) -> CommandTurn:
+    return store.load_optional(host, CommandTurn, host.paths.program_turn) or CommandTurn()
 
 
-def save(host: Host, turn: Turn) -> None:
+def save(host: Host, turn: CommandTurn) -> None:
     """A failed write is an error, because the other members would not see the turn."""
     host.files.make_dir(host.paths.run)
     host.files.write(host.paths.program_turn, codec.dumps(turn))

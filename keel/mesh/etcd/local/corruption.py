@@ -15,8 +15,8 @@ moved, the next pass starts etcd, and the check is repeated.
 
 from pathlib import Path
 
-from keel.mesh.etcd.errors import corrupt_members
 from keel.mesh.etcd.local import data_hash
+from keel.mesh.etcd_errors import corrupt_members
 from keel.mesh.etcdstate import Cluster, files
 from keel.places.unit_names import ETCD_UNIT
 from keel.ports import Host

@@ -13,7 +13,7 @@ from contextlib import suppress
 from ipaddress import IPv6Address
 from itertools import combinations
 
-from keel.mesh.etcd.errors import corrupt_members
+from keel.mesh.etcd_errors import corrupt_members
 from keel.mesh.membership.majority import is_majority
 from keel.ports import Host
 from keel.ports.etcd import DataHash, EtcdMember

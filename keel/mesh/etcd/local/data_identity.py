@@ -10,7 +10,7 @@ Invariants:
   with keel's token and members reproduces both IDs, but writes no election.
 """
 
-from keel.mesh.etcd.ids import id_text
+from keel.mesh.etcd_ids import id_text
 from keel.mesh.etcdstate import Cluster
 from keel.ports.local_etcd import DataIdentity
 

@@ -19,7 +19,7 @@ from enum import Enum, auto
 from functools import partial
 from ipaddress import IPv6Address
 
-from keel.mesh.etcd.errors import Cause, cause_of
+from keel.mesh.etcd_errors import Cause, cause_of
 from keel.mesh.etcdmsg import PROBE_SECONDS
 from keel.mesh.membership.majority import is_majority
 from keel.mesh.node import units

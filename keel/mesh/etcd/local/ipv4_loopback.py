@@ -9,9 +9,9 @@ Invariants:
   taken port never keeps a member from voting.
 """
 
-from keel.mesh.etcd.ids import CLIENT_PORT
 from keel.mesh.etcd.local import in_use
-from keel.mesh.etcdconf.envfile import IPV4_LISTENER
+from keel.mesh.etcd_ids import CLIENT_PORT
+from keel.mesh.etcdconf.env_file import IPV4_LISTENER
 from keel.ports import Host
 from keel.results.errors import Refused
 from keel.spec.model import Etcd, Spec, Switch

@@ -19,7 +19,7 @@ from msgspec import Struct
 from keel.formats import codec
 from keel.mesh.channel import rpc
 from keel.mesh.channel.worker_api import MAX_ANSWER_BYTES, WorkerRequest
-from keel.mesh.etcd.local import disk_age, start_verdict, status as local_status
+from keel.mesh.etcd.local import disk_counter, start_verdict, status as local_status
 from keel.mesh.etcd.local.fence_policy import UNLIMITED, Entry, Log
 from keel.mesh.etcdmsg import PROBE_SECONDS
 from keel.mesh.membership.members import Member, list_names
@@ -50,7 +50,7 @@ class AskLogEnd(Struct, frozen=True, kw_only=True):
             raise ValueError("etcd's IDs and indexes must be unsigned 64-bit numbers")
 
 
-class Witness(Struct, frozen=True, kw_only=True):
+class ReportedLog(Struct, frozen=True, kw_only=True):
     """What another member has reported."""
 
     key: SigningKey
@@ -79,7 +79,7 @@ class LogReport(Struct, frozen=True, kw_only=True):
     applied: int = 0  # the last entry in the database
     applied_term: int = 0  # 0 if it is not known
     voters: tuple[EtcdMemberId, ...] = ()
-    witness: Witness | None = None
+    witness: ReportedLog | None = None
     # Only the previous release reads the other fields.
     is_running: bool = False
     is_restored: bool = False
@@ -140,7 +140,7 @@ def as_log(report: LogReport) -> Log:
     )
 
 
-def _committed(report: LogReport | Witness) -> Entry:
+def _committed(report: LogReport | ReportedLog) -> Entry:
     """etcd writes its database every second, so the term of its last entry is that of `commit`."""
     return Entry(index=report.commit, term=report.applied_term or None)
 
@@ -182,7 +182,7 @@ def report_from_disk(host: Host) -> LogReport:
     if data is None or (verdict and verdict.rule == rule_names.START_DIVERGED):
         return LogReport()
     is_running = bool(unit.main_pid)
-    is_restored = disk_age.is_restored(host, store.load(host))
+    is_restored = disk_counter.is_restored(host, store.load(host))
     if is_restored and is_running and _waits_for_quorum(host):
         # The voter that asks must not find this etcd running (R2).
         host.console.say("etcd: stopping etcd, because this disk was restored")

@@ -5,7 +5,6 @@ follower's etcd exits at the first heartbeat. A new leader remembers nothing, an
 again. No API shows what a leader remembers, so only that exit reveals the restore.
 """
 
-
 from keel.mesh.etcd.local import failure, log_reports
 from keel.mesh.node import store
 from keel.ports import Host, UnitState

@@ -10,7 +10,7 @@ Invariants:
   otherwise form a healthy, empty cluster. A directory without a write-ahead log has no data.
 * etcd does not start from a disk that is older than the other members remember, or with data that
   is older than keel's state. Such a member has forgotten writes that it acknowledged
-  (keel.mesh.etcd.local.disk_age).
+  (keel.mesh.etcd.local.disk_counter).
 * etcd does not start with data before another member that can run etcd has replied, unless this
   member is the only voter. There would be no quorum to serve, and the first member that returns may
   know that this disk was restored.

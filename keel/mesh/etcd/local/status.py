@@ -4,11 +4,11 @@ from ipaddress import IPv6Address
 
 from msgspec import Struct
 
-from keel.mesh.etcd import ids as etcd_ids
-from keel.mesh.etcd.errors import NAMELESS, Cause, GrpcCode, cause_of, corrupt_members
+from keel.mesh import etcd_ids
 from keel.mesh.etcd.local import data_hash, work
+from keel.mesh.etcd_errors import NAMELESS, Cause, GrpcCode, cause_of, corrupt_members
 from keel.mesh.etcdstate import files, numbered
-from keel.mesh.etcdstate.learnerlog import EtcdHealth
+from keel.mesh.etcdstate.learner_log import EtcdHealth
 from keel.mesh.node import self_record, spec_file, store
 from keel.places.unit_names import ETCD_UNIT
 from keel.ports import Host, attempts

@@ -28,7 +28,7 @@ from keel.mesh.etcd.credentials import programs as credentials
 from keel.mesh.etcd.local import status as local_status
 from keel.mesh.etcd.rotation import fixed_progress
 from keel.mesh.etcd.rotation.phases import RotationSummary
-from keel.mesh.etcdmsg import Ask, RotationAnswer, verifygrants
+from keel.mesh.etcdmsg import Ask, RotationAnswer, verify_grants
 from keel.mesh.etcdpki import certs, crls
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.etcdstate.signer import numbered_root, roots, signer_member
@@ -252,7 +252,7 @@ def _stale_in_use(host: Host, root: x509.Certificate, served: tuple[bytes, bytes
         return "the certificate that etcd serves"
     try:
         crls.read_crl(files.load_crl(host) or b"", (root,))
-        verifygrants.read_record(files.load_record(host) or b"", (root,))
+        verify_grants.read_record(files.load_record(host) or b"", (root,))
     except (PkiRejected, Refused):
         return "the revocation list or the cluster record"
     return None

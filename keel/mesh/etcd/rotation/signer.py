@@ -16,7 +16,7 @@ Invariants:
 * `replace-ca-now` signs a CRL with the new root before it writes the record. The old CRL can only
   be verified until then, and its entries must not be lost.
 * (O4) In a mesh with a recovery key, a new root signs only after another member has stored the
-  root's key (keel.mesh.etcd.rotation.root_copy). `replace-ca-now` waits for that only briefly.
+  root's key (keel.mesh.etcd.rotation.root_escrow). `replace-ca-now` waits for that only briefly.
 """
 
 from collections.abc import Callable, Iterator
@@ -30,7 +30,7 @@ from keel.mesh.etcd.ca import health_probe, revocation, signing
 from keel.mesh.etcd.cluster import bootstrap, member_list
 from keel.mesh.etcd.credentials import gate as credential_gate, restarts, validity
 from keel.mesh.etcd.local import status as local_status
-from keel.mesh.etcd.rotation import member, phases, root_copy
+from keel.mesh.etcd.rotation import member, phases, root_escrow
 from keel.mesh.etcd.rotation.phases import Action, MemberProgress, RotationPhase, RotationStatus
 from keel.mesh.etcd.signer import record as signer_record
 from keel.mesh.etcd.signer.record import decide
@@ -75,7 +75,7 @@ def fetch_status(host: Host, node: Node) -> RotationStatus:
         switched=record.signs == generation_of(roots(record)[0]),
         members=_member_progress(host, node, record),
         programs=credential_gate.pending_programs(host, node, record),
-        copy=root_copy.until_copied(State(host, node)),
+        copy=root_escrow.until_copied(State(host, node)),
     )
 
 

@@ -29,8 +29,8 @@ from keel.mesh.etcd.credentials import (
     programs as credentials,
     signing as credential_signing,
 )
-from keel.mesh.etcd.errors import GrpcCode
-from keel.mesh.etcdmsg import ClusterRecord, Tell, TellAnswer, savereceived, verifygrants
+from keel.mesh.etcd_errors import GrpcCode
+from keel.mesh.etcdmsg import ClusterRecord, Tell, TellAnswer, save_received, verify_grants
 from keel.mesh.etcdpki import certs, chain, crls
 from keel.mesh.etcdpki.ledger import Event, line_of
 from keel.mesh.etcdstate import Restored, Stage, files, lost_records
@@ -246,9 +246,9 @@ def _merge_evidence(
         number = _merge_crl(host, answer.crl)
         record: ClusterRecord | None
         try:
-            record = verifygrants.read_record(answer.record or b"", files.load_roots(host))
+            record = verify_grants.read_record(answer.record or b"", files.load_roots(host))
         except Refused:  # This node verified its own record before the root was replaced.
-            record = savereceived.current_record(State(host)) if member.key == node.key else None
+            record = save_received.current_record(State(host)) if member.key == node.key else None
         if record is not None and answer.formed:
             bootstrap.note_formed(host, node, record)
         note = replace(

@@ -19,7 +19,7 @@ from msgspec import Struct
 
 from keel.mesh.channel import rpc
 from keel.mesh.etcd.ca.stale_signer import TELL, TELL_SECONDS
-from keel.mesh.etcdmsg import Tell, TellAnswer, savereceived, verifygrants
+from keel.mesh.etcdmsg import Tell, TellAnswer, save_received, verify_grants
 from keel.mesh.etcdpki import bundle, certs
 from keel.mesh.etcdstate import signer
 from keel.mesh.etcdstate.remedies import trust_signer
@@ -64,7 +64,7 @@ def verified_root(record: Published) -> Fingerprint | None:
     envelope = dsse.decode(record.raw, max_bytes=len(record.raw))
     for root in roots:
         named = certs.parse_root_name(root.subject) == (body.mesh, body.signs)
-        if named and verifygrants.is_signed_by(envelope, root):
+        if named and verify_grants.is_signed_by(envelope, root):
             return certs.fingerprint(root)
     return None
 
@@ -174,7 +174,7 @@ def ask_guarantors(state: State) -> list[SignerRecord]:
     statements = []
     for answer in answers.values():
         with suppress(BadValue):
-            record = savereceived.parse_record(answer.record or b"")
+            record = save_received.parse_record(answer.record or b"")
             statements.append(dsse.reopen(SignerRecord, record.holder))
     return statements
 

@@ -13,9 +13,9 @@ import math
 from collections.abc import Iterable, Sequence
 from datetime import datetime, timedelta
 
-from keel.mesh.etcd.ids import id_text
 from keel.mesh.etcd.local import work
 from keel.mesh.etcd.local.quota_policy import NEARLY_FULL_PERCENT, percent
+from keel.mesh.etcd_ids import id_text
 from keel.mesh.monitoring.alerting import alert_state, notices
 from keel.mesh.monitoring.alerting.alert_records import (
     JOURNAL,

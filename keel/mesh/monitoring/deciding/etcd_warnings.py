@@ -12,14 +12,14 @@ from keel.formats import codec
 from keel.mesh.etcd.cluster.listing import Source, remedy_for
 from keel.mesh.etcd.cluster.quorum_policy import ClusterMember
 from keel.mesh.etcd.cluster.version_policy import Versions
-from keel.mesh.etcd.errors import NAMELESS
-from keel.mesh.etcd.ids import CLIENT_PORT, PEER_PORT, id_text
 from keel.mesh.etcd.local import plan as local_plan
-from keel.mesh.etcd.local.copy_progress import FOLLOW
 from keel.mesh.etcd.local.series import BESIDE, version_text
+from keel.mesh.etcd.local.transfer_progress import FOLLOW
 from keel.mesh.etcd.rotation import phases
 from keel.mesh.etcd.rotation.phases import RotationSummary
-from keel.mesh.etcdpki.renewalpolicy import CERTIFICATE_SOON
+from keel.mesh.etcd_errors import NAMELESS
+from keel.mesh.etcd_ids import CLIENT_PORT, PEER_PORT, id_text
+from keel.mesh.etcdpki.renewal_policy import CERTIFICATE_SOON
 from keel.mesh.monitoring.deciding import etcd_space, path_warnings
 from keel.mesh.monitoring.deciding.etcd_report import (
     CLIENT,

@@ -11,7 +11,7 @@ from keel.mesh.monitoring.problems.catalog import warn
 from keel.mesh.monitoring.problems.codes import Code
 from keel.mesh.monitoring.problems.problem import Problem
 from keel.mesh.reach.tolerance import LinkKind
-from keel.mesh.wireguard.wgconf import FULL_PACKET
+from keel.mesh.wireguard.wg_config import FULL_PACKET
 from keel.spec.model import MIN_MTU
 
 FULL_RELAYED_PACKET = FULL_PACKET + 64  # A second WireGuard and UDP header, IPv4, and padding.

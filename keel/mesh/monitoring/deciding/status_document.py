@@ -16,8 +16,8 @@ from keel.formats import codec
 from keel.mesh.etcd.cluster.listing import Source
 from keel.mesh.etcd.cluster.quorum_policy import ClusterMember
 from keel.mesh.etcd.cluster.version_policy import Versions
-from keel.mesh.etcd.ids import id_text
 from keel.mesh.etcd.rotation.phases import RotationSummary
+from keel.mesh.etcd_ids import id_text
 from keel.mesh.etcdpki import certs
 from keel.mesh.membership import ipv4_addresses, roster
 from keel.mesh.monitoring.deciding import notes, site_status

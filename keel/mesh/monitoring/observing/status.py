@@ -34,7 +34,7 @@ from keel.mesh.node.removed import refusal
 from keel.mesh.node.store import Node
 from keel.mesh.reach import address_book, host_names, last_paths, path_status
 from keel.mesh.reach.current_paths import load_findings
-from keel.mesh.wireguard.wgconf import find_peer
+from keel.mesh.wireguard.wg_config import find_peer
 from keel.ports import Host, Meanwhile, WgDevice
 from keel.results.errors import KeelError, PeerError
 from keel.spec.model import Spec

@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from datetime import timedelta
 
-from keel.mesh.etcd.errors import DISABLE_USERS
+from keel.mesh.etcd_errors import DISABLE_USERS
 from keel.mesh.monitoring.problems.codes import BLOCKED_TRAFFIC, Code
 from keel.mesh.monitoring.problems.links import Links, When, always
 from keel.mesh.monitoring.problems.problem import AT_ONCE, Entry, Scope, Topic, critical, warning

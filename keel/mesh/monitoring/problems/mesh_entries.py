@@ -7,7 +7,7 @@ from keel.mesh.monitoring.problems.links import Links, When, always
 from keel.mesh.monitoring.problems.problem import AT_ONCE, Entry, Scope, Topic, critical, warning
 from keel.mesh.node.clock_skew import RESTART_NTP
 from keel.mesh.node.unit_states import RESTART_SERVICES
-from keel.mesh.wireguard.wgconf import FULL_PACKET
+from keel.mesh.wireguard.wg_config import FULL_PACKET
 from keel.ports import CHANNEL_PORT
 from keel.spec.model import MIN_MTU
 

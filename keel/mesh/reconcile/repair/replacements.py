@@ -18,7 +18,7 @@ from keel.mesh import etcdstate
 from keel.mesh.etcd.ca import stale_signer
 from keel.mesh.etcd.cluster import reset
 from keel.mesh.etcd.signer import record as signer_record
-from keel.mesh.etcdmsg import savereceived, verifygrants
+from keel.mesh.etcdmsg import save_received, verify_grants
 from keel.mesh.etcdpki import certs, ledger
 from keel.mesh.etcdstate import Cluster, Lived, Restored, Stage, files, lost_records, signer
 from keel.mesh.etcdstate.state import State
@@ -83,7 +83,7 @@ def _statement(host: Host, _damage: StateCorrupt) -> bytes | None:
     signed = []
     for raw in node.roster.raws.values():
         with contextlib.suppress(Refused):
-            signed.append((verifygrants.check_signer(raw, roots).epoch, raw))
+            signed.append((verify_grants.check_signer(raw, roots).epoch, raw))
     return max(signed, default=(0, None))[1]
 
 
@@ -125,10 +125,10 @@ def _cluster(host: Host, _damage: StateCorrupt) -> bytes:
     marker = files.load_marker(host)
     if raw is None or marker is None:
         return codec.dumps(Cluster())
-    record = savereceived.parse_record(raw)
+    record = save_received.parse_record(raw)
     if record.formation != marker.formation:
         return codec.dumps(Cluster())
-    cluster = savereceived.apply_record(Cluster(), raw, record.replaces)
+    cluster = save_received.apply_record(Cluster(), raw, record.replaces)
     return codec.dumps(replace(cluster, stage=Stage.FORMED, attempt=marker.attempt))
 
 
@@ -138,9 +138,9 @@ def _marker(host: Host, _damage: StateCorrupt) -> bytes | None:
     return codec.dumps(etcdstate.marker_for(cluster)) if cluster.stage is Stage.FORMED else None
 
 
-def _disk_age(host: Host, _damage: StateCorrupt) -> bytes:
-    """Without a spare copy the age is 0, so the disk counts as restored from a backup."""
-    return codec.dumps(store.load_optional(host, Lived, host.paths.disk_age_copy) or Lived())
+def _disk_counter(host: Host, _damage: StateCorrupt) -> bytes:
+    """Without a spare copy the count is 0, so the disk counts as restored from a backup."""
+    return codec.dumps(store.load_optional(host, Lived, host.paths.disk_counter_copy) or Lived())
 
 
 def _reset(host: Host, _damage: StateCorrupt) -> bytes | None:
@@ -192,7 +192,7 @@ REPLACEMENTS: dict[str, tuple[Rebuild | None, str]] = {
     ),
     "keel/etcd/reset.json": (_reset, RESET_AGAIN),
     "keel/etcd/record": (None, "The signer sends the list of etcd members again"),
-    "keel/etcd/lived": (_disk_age, "keel uses the spare copy, if there is one"),
+    "keel/etcd/lived": (_disk_counter, "keel uses the spare copy, if there is one"),
     "keel/etcd/queue.json": (
         None,
         "The etcd timer repeats its requests. If a command was waiting, run that command again",

@@ -54,7 +54,7 @@ def test_copies_of_the_old_cluster_are_not_ok(world, tmp_path_factory):
     assert about_copies(world) == []
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_copies_from_before_a_member_has_joined_the_new_cluster_are_not_ok(world, tmp_path_factory):
     far = far_from(world, "b", tmp_path_factory.mktemp("far"))
     spec = world.host("b").paths.spec

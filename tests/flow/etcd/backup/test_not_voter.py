@@ -8,7 +8,7 @@ from tests.flow.etcd.backup.restore_kit import snapshot
 from tests.flow.growing import grow, three_and_a_learner
 from tests.flow.held import codes
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 world = given(three_and_a_learner)
 
 

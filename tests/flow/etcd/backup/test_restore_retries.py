@@ -5,7 +5,7 @@ from collections import Counter
 import pytest
 
 from keel.mesh.etcd.backup.retries import RETRY_SECONDS
-from keel.mesh.etcd.errors import GrpcCode
+from keel.mesh.etcd_errors import GrpcCode
 from keel.results.errors import EtcdError
 from keel.values.record_types import replace
 from tests.fakes.etcd import USERS_ENABLED

@@ -9,7 +9,7 @@ import pytest
 from keel.mesh.etcd.backup.compare import Change
 from keel.mesh.etcd.backup.restore_batches import BATCH, BATCH_LEASES, batches
 from keel.mesh.etcd.backup.restore_writes import MAX_IN_FLIGHT, Writer
-from keel.mesh.etcd.errors import GrpcCode
+from keel.mesh.etcd_errors import GrpcCode
 from keel.ports.etcd import KeyValue
 from keel.results.errors import EtcdError
 from keel.values.record_types import replace

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from keel.mesh.etcd.backup import snapshots
-from keel.mesh.etcd.ids import id_text
+from keel.mesh.etcd_ids import id_text
 from keel.mesh.etcdstate.files import load_cluster
 from keel.values.record_types import replace
 from tests.flow.arranged import arranged, given

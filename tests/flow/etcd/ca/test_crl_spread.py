@@ -6,7 +6,7 @@ import pytest
 
 from keel.formats import codec
 from keel.mesh.etcd.ca import enrol, revocation, signing
-from keel.mesh.etcdmsg import savereceived
+from keel.mesh.etcdmsg import save_received
 from keel.mesh.etcdpki import crls
 from keel.mesh.etcdpki.certs import Algorithm, Serial
 from keel.mesh.etcdpki.ledger import Event, GrantLine
@@ -103,7 +103,7 @@ def test_the_crl_in_a_grant_is_stored_unless_the_member_has_a_newer_crl(world, l
         world.settle()
     assert (crl(world, "b").number == newer) is late
     with store.locked(b):
-        taken = savereceived.store_grant(b, world.loaded("b"), grant, trusted=True)
+        taken = save_received.store_grant(b, world.loaded("b"), grant, trusted=True)
     assert (taken.crl_number < newer) is late
     found = files.load_intermediate(b)
     assert found[1].certificate == taken.intermediate
@@ -159,7 +159,7 @@ def test_a_signer_with_a_wrong_clock_signs_no_crl(world):
     assert world.tend_step("a", "crl").waiting[0].waiting_for == "a correct clock"
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 @pytest.mark.parametrize("ago", [20, 730], ids=["days", "years"])
 def test_the_crl_is_kept_and_can_be_replaced_while_all_clocks_predate_the_root(world, ago):
     """A hypervisor gives all its machines the same wrong time. The members need some rounds to

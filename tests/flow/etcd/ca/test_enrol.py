@@ -79,7 +79,7 @@ def test_a_new_node_accepts_the_signer_s_root_only_if_its_token_names_that_root(
     assert granted(world, "c") is named
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_an_inviter_without_etcd_forwards_the_grant_and_vouches_for_the_root(world):
     """A token from x names no root, and the signer is not a trust root of c. So c must reject the
     grant that it receives directly."""
@@ -97,7 +97,7 @@ def test_an_inviter_without_etcd_forwards_the_grant_and_vouches_for_the_root(wor
     assert len(world.etcd.births()) == 1
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_while_the_signer_is_offline_both_nodes_report_the_wait_and_retry_fast(world):
     token = world.invite("b")
     world.net.nodes["a"].power_off()
@@ -275,7 +275,7 @@ def replace_by(key):
     return SigningKey(key[::-1])
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_join_succeeds_while_the_signer_is_busy_and_the_grant_follows(world):
     host, handlers, clock = world.host("a"), etcd_hooks.handlers(), world.net.clock
     world.net.nodes["a"].handler = lambda path, source, body: dispatch.receive(

@@ -4,7 +4,7 @@ from datetime import timedelta
 
 from keel.formats import codec
 from keel.mesh.etcd.ca import signing
-from keel.mesh.etcdmsg import savereceived
+from keel.mesh.etcdmsg import save_received
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdpki.ledger import granted_to
 from keel.mesh.etcdstate import files
@@ -44,7 +44,7 @@ def fill_branch(world, total, *, life=timedelta(days=1)):
 def grant(world, name, key):
     node = world.loaded(name)
     secret = pki.key(key)
-    request = savereceived.enrolment(world.host(name), node.mesh, node.identity.signing, secret)
+    request = save_received.enrolment(world.host(name), node.mesh, node.identity.signing, secret)
     return signing.grant(world.host("a"), world.loaded("a"), request)
 
 

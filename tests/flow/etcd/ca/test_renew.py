@@ -7,7 +7,7 @@ import pytest
 from keel.mesh import etcdpki
 from keel.mesh.etcd.ca import renew
 from keel.mesh.etcdpki import certs
-from keel.mesh.etcdpki.renewalpolicy import Term
+from keel.mesh.etcdpki.renewal_policy import Term
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import HOLDER
@@ -160,7 +160,7 @@ def boots_unheard(world, wrong_by):
     world.net.clock.sleep(60)
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_signer_renews_nothing_until_its_clock_is_confirmed_after_a_boot(world):
     before, crl = leaf(world, "a").number, files.load_crl(world.host("a"))
     boots_unheard(world, AHEAD)
@@ -188,7 +188,7 @@ VOUCHED = {
 }
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 @pytest.mark.parametrize("who", VOUCHED)
 def test_the_renewal_continues_once_the_clock_is_confirmed(world, who):
     boots_unheard(world, timedelta())
@@ -197,7 +197,7 @@ def test_the_renewal_continues_once_the_clock_is_confirmed(world, who):
     assert tend(world, "a")["renewal"].result is Result.DONE
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_no_certificate_outlives_its_issuer(world):
     """The signer stays unreachable. The last leaf expires with its intermediate certificate, and is
     not renewed repeatedly."""

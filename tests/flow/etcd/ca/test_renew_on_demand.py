@@ -11,7 +11,7 @@ from tests.flow.commands import document, typed
 from tests.flow.growing import three_in_a_cluster
 from tests.flow.held import failed
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 world = given(three_in_a_cluster)
 
 RENEW = "mesh etcd renew"

@@ -6,7 +6,7 @@ from keel.mesh import etcdpki
 from keel.mesh.channel import rpc
 from keel.mesh.etcd.ca import revocation
 from keel.mesh.etcdmsg import KIND_REVOCATION, Revocation, Revoke, RevokeAnswer
-from keel.mesh.etcdmsg.credentialmessages import SIGN, SignCredential, SignCredentialAnswer
+from keel.mesh.etcdmsg.credential_messages import SIGN, SignCredential, SignCredentialAnswer
 from keel.mesh.etcdpki.crls import Reason
 from keel.mesh.etcdstate import Wanted, files
 from keel.results.errors import PeerError

@@ -17,7 +17,7 @@ from tests.flow.removing import sign
 world = given(three_in_a_cluster)
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_removal_revokes_the_older_intermediate_of_a_member_that_missed_the_rollback(world):
     """d is not in etcd's list, so the rollback does not wait for d."""
     world.node("d")

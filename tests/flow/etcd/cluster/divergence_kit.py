@@ -4,8 +4,8 @@ import copy
 import shutil
 from functools import partial
 
-from keel.mesh.etcd.backup import held_copy
-from keel.mesh.etcd.errors import GrpcCode
+from keel.mesh.etcd.backup import held_data
+from keel.mesh.etcd_errors import GrpcCode
 from keel.results.errors import EtcdError
 from keel.values.record_types import replace
 from keel.values.types import LOCALHOST
@@ -107,7 +107,7 @@ def overwrite(world):
 
 
 def saved(world):
-    return held_copy.oldest_diverged(world.host("a"))
+    return held_data.oldest_diverged(world.host("a"))
 
 
 def stopped_as_diverged(scratch):

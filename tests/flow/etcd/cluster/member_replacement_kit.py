@@ -3,7 +3,7 @@
 import pytest
 
 from keel.mesh.etcd.cluster import member_place
-from keel.mesh.etcdmsg import savereceived
+from keel.mesh.etcdmsg import save_received
 from keel.mesh.etcdstate import Stage, files
 from keel.results.errors import Refused
 from keel.values.types import LOCALHOST
@@ -43,6 +43,6 @@ def whole_again(world, name):
     world.timers(*FOUNDERS)
     assert world.host(name).etcd_at(LOCALHOST).get(b"early") == b"kept"
     assert files.load_cluster(world.host(name)).stage is Stage.FORMED
-    assert not savereceived.wants_replacement(world.host(name), world.loaded(name).key)
+    assert not save_received.wants_replacement(world.host(name), world.loaded(name).key)
     assert len(the_cluster(world).members) == 3
     assert len(world.etcd.births()) == 1

@@ -43,7 +43,7 @@ def while_answering(world, name, path, run):
 # --- concurrent joins
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 @pytest.mark.parametrize("path", ["/v1/join", "/v1/hello"])
 def test_of_two_concurrent_joiners_one_bootstraps_and_the_other_becomes_a_learner(world, path):
     world.tokens["d"] = world.invite("a")
@@ -61,7 +61,7 @@ def test_of_two_concurrent_joiners_one_bootstraps_and_the_other_becomes_a_learne
     assert loser in "cd"
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_an_unconfirmed_attempt_expires_and_the_next_joiner_bootstraps(world):
     world.net.lose("request", source="c", path="/v1/hello", count=999)
     with pytest.raises(PeerError):
@@ -80,7 +80,7 @@ def test_an_unconfirmed_attempt_expires_and_the_next_joiner_bootstraps(world):
 # --- missing members
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_member_that_is_offline_for_three_hours_joins_the_same_cluster(world):
     while_answering(world, "a", "/v1/join", world.net.nodes["b"].power_off)
     world.join("c", world.tokens["c"])
@@ -166,7 +166,7 @@ def test_the_cluster_record_introduces_the_other_members(world):
 # --- no second bootstrap
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 @cases(
     "what",
     {
@@ -207,7 +207,7 @@ def test_lost_and_duplicated_messages_do_not_stop_the_bootstrap(world):
     one_cluster(world, "a", "b", "c")
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 @pytest.mark.parametrize("pair", ["ab", "ac", "bc"])
 def test_a_partition_during_the_bootstrap_heals_into_one_cluster(world, pair):
     while_answering(world, "a", "/v1/hello", lambda: world.net.cut(*pair))

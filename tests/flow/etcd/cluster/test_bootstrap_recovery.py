@@ -11,7 +11,7 @@ from keel.values.types import LOCALHOST, FormationId
 from tests.flow.arranged import given
 from tests.flow.etcd.cluster.bootstrap_kit import one_cluster, three_formed, two_and_one_invited
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 world = given(two_and_one_invited)
 formed = given(three_formed)
 

@@ -5,10 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from keel.mesh.etcd.backup import held_copy, snapshots
+from keel.mesh.etcd.backup import held_data, snapshots
 from keel.mesh.etcd.cluster import divergence
-from keel.mesh.etcd.errors import GrpcCode
 from keel.mesh.etcd.local import database_link, leader_watch, work
+from keel.mesh.etcd_errors import GrpcCode
 from keel.places.unit_names import ETCD_UNIT, TEND_UNIT
 from keel.results.errors import DeadlinePassed, EtcdError, Exit
 from keel.values.record_types import replace
@@ -31,7 +31,7 @@ from tests.flow.etcd.cluster.member_replacement_kit import whole_again
 from tests.flow.growing import the_cluster, three_voters
 from tests.flow.held import codes, warned
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 
 healthy = given(three_voters)
 
@@ -298,7 +298,7 @@ def test_the_part_of_an_interrupted_copy_is_deleted(healthy):
 
 def test_the_saved_data_is_not_offered_to_the_next_mesh(healthy):
     host = healthy.host("c")
-    name = held_copy.DIVERGED + snapshots.path(host, host.clock.now()).name
+    name = held_data.DIVERGED + snapshots.path(host, host.clock.now()).name
     (host.paths.snapshots / name).write_bytes(b"data")
     assert "etcd-diverged" in codes(healthy, "c")
     assert typed(healthy, "c", "mesh leave --yes")[0] == Exit.DONE

@@ -3,7 +3,7 @@
 import pytest
 
 from keel.mesh.etcd.cluster import member_list, newcomer
-from keel.mesh.etcd.errors import GrpcCode
+from keel.mesh.etcd_errors import GrpcCode
 from keel.results.errors import EtcdError
 from tests.fakes.etcd import FakeGateway
 from tests.flow.arranged import given

@@ -11,7 +11,7 @@ from keel.mesh.etcd.cluster.listing import MemberList
 from keel.mesh.etcd.cluster.quorum_policy import ClusterMember, EtcdHealth, QuorumImpact
 from keel.mesh.etcd.local import data_hash
 from keel.mesh.etcd.signer import catch_up
-from keel.mesh.etcdmsg.clustermessages import LogAnswer
+from keel.mesh.etcdmsg.cluster_messages import LogAnswer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.majority import is_majority
 from keel.mesh.monitoring.deciding import disk_warnings, etcd_warnings

@@ -34,7 +34,7 @@ from tests.flow.growing import (
     waits_for_nothing,
 )
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 world = given(three_voters)
 
 

@@ -47,7 +47,7 @@ def test_which_version_can_join(installed, running, joins):
     assert version_policy.can_join(installed, running) is joins
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_newcomer_with_an_older_series_waits_until_it_has_the_named_version(world):
     join_with(world, "d", OLDER)
     assert (voters(world), learners(world)) == ("abc", [])
@@ -64,7 +64,7 @@ def test_a_newcomer_with_an_older_series_waits_until_it_has_the_named_version(wo
     assert warnings(world, "d") == []
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_the_next_node_in_the_queue_passes_a_newcomer_that_cannot_join(world):
     join_with(world, "d", OLDER)
     join_with(world, "e", "3.5.30")
@@ -93,7 +93,7 @@ def test_status_knows_at_once_that_apply_has_enabled_the_units(world):
     assert warnings(world, "b") == []
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_rotation_closes_only_connections_to_the_etcd_of_members(world):
     typed(world, "a", "mesh etcd rotate-ca start")
     for _ in range(12):

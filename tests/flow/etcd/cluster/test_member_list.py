@@ -75,7 +75,7 @@ def test_a_voter_that_counts_a_connected_peer_as_inactive_is_not_the_only_one_as
     assert not isinstance(member_list.remove(host(world), third, others, "the change"), Waiting)
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_if_every_voter_counts_a_peer_as_inactive_the_hinted_restart_helps(world):
     for name, peer in ("ab", "bc", "ca"):
         world.etcd.processes[name].inactive = frozenset({id_of(world, peer)})

@@ -82,7 +82,7 @@ def serves(world, name):
 # --- the checks before a removal
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_node_that_is_not_in_etcd_yet_can_be_removed(world):
     world.admit("e")
     assert before(world, "b", "e") == ()
@@ -493,7 +493,7 @@ def test_any_member_can_be_removed_before_there_is_a_cluster(fresh):
     assert before(fresh, "a", "b") == ()
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_lost_quorum_does_not_reopen_a_removal_that_is_finished(tmp_path):
     world = three_voters(tmp_path)
     world.join("d", world.invite("a"))

@@ -7,7 +7,7 @@ import pytest
 
 from keel.cli.etcd import upkeep as cli_etcd
 from keel.mesh.etcd.cluster import add_learners, learner_plan, member_place
-from keel.mesh.etcdmsg import savereceived
+from keel.mesh.etcdmsg import save_received
 from keel.mesh.etcdstate import Lived, Stage, files
 from keel.mesh.membership.members import find
 from keel.places.unit_names import FAST_TIMER
@@ -28,7 +28,7 @@ from tests.flow.etcd.cluster.member_replacement_kit import (
 from tests.flow.growing import FOUNDERS, grow, learners, off, the_cluster, three_voters, voters
 from tests.flow.held import warned
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 world = given(three_voters)
 
 
@@ -215,14 +215,14 @@ def test_a_later_pass_retries_disarming_the_alarm_of_a_former_member(world):
     assert "alarm" not in world.tend_step("a", "membership").text
 
 
-def test_a_replaced_member_adopts_the_disk_age_that_the_signer_remembers(world):
+def test_a_replaced_member_adopts_the_disk_counter_that_the_signer_remembers(world):
     host = world.host("b")
     world.net.nodes["b"].units.stop(UNIT)
     world.net.clock.sleep(20)
     known = world.member("a", "b")
-    host.save(host.paths.disk_age, Lived(counter=0))
+    host.save(host.paths.disk_counter, Lived(counter=0))
     recover(world, "b")
-    assert files.load_disk_age(host).counter >= known.lived
+    assert files.load_disk_counter(host).counter >= known.lived
 
 
 def test_the_command_does_not_run_beside_a_pass(world):
@@ -249,7 +249,7 @@ def test_the_tend_continues_a_replacement_after_a_lost_message(world, lost):
     world.net.lose(lost, source="b", path="/v1/etcd", count=1, skip=1)
     with pytest.raises(PeerError):
         recover(world, "b")
-    assert savereceived.wants_replacement(world.host("b"), world.loaded("b").key)
+    assert save_received.wants_replacement(world.host("b"), world.loaded("b").key)
     whole_again(world, "b")
 
 
@@ -258,7 +258,7 @@ def test_no_request_is_saved_while_the_signer_is_offline(world):
     off(world, "a")
     with pytest.raises(PeerError):
         recover(world, "b")
-    assert not savereceived.wants_replacement(world.host("b"), world.loaded("b").key)
+    assert not save_received.wants_replacement(world.host("b"), world.loaded("b").key)
 
 
 def test_a_replacement_waits_while_another_voter_is_down(world):
@@ -351,7 +351,7 @@ def test_a_replacement_is_refused_if_the_other_voters_are_no_quorum(world):
     lose(world, "b")
     off(world, "c")
     assert refused(lambda: recover(world, "b")) == "replace-no-quorum"
-    assert not savereceived.wants_replacement(world.host("b"), world.loaded("b").key)
+    assert not save_received.wants_replacement(world.host("b"), world.loaded("b").key)
 
 
 def test_a_replacement_gives_up_the_old_id_and_waits_for_another_learner(world):
@@ -436,7 +436,7 @@ def test_a_later_refusal_keeps_the_saved_request_for_the_tend(world):
     off(world, "c")
     assert refused(lambda: recover(world, "b")) == "replace-no-quorum"
     assert world.tend_step("b", "replacement").result is Result.FAILED
-    assert savereceived.wants_replacement(world.host("b"), world.loaded("b").key)
+    assert save_received.wants_replacement(world.host("b"), world.loaded("b").key)
     world.boot("c")
     whole_again(world, "b")
 
@@ -450,7 +450,7 @@ def test_a_member_with_an_open_request_is_not_sent_its_record(world):
     assert files.load_cluster(world.host("b")) == before
     world.tend("b")
     assert files.load_cluster(world.host("b")) != before
-    assert not savereceived.wants_replacement(world.host("b"), world.loaded("b").key)
+    assert not save_received.wants_replacement(world.host("b"), world.loaded("b").key)
     place = own_id(world, "b")
     whole_again(world, "b")
     assert own_id(world, "b") == place

@@ -14,7 +14,7 @@ from tests.flow.growing import four_voters, learners, off, the_cluster, three_vo
 from tests.flow.removing import finish, remove, sign
 from tests.raises import raises
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 world = given(three_voters)
 
 

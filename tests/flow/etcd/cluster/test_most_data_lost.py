@@ -25,7 +25,7 @@ from tests.flow.replace.replace_kit import (
     with_key,
 )
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 RECOVER = "mesh etcd recover"
 RESET = "mesh etcd reset"
 
@@ -149,7 +149,7 @@ def test_voters_with_restored_disks_are_no_quorum(tmp_path, newest):
     world.etcd.write_logs(**{name: 1 for name in "abc" if name != newest})
     for name in "bc":
         world.net.nodes[name].units.stop(UNIT)
-        world.host(name).save(world.host(name).paths.disk_age, Lived(counter=0))
+        world.host(name).save(world.host(name).paths.disk_counter, Lived(counter=0))
     world.timers(*"abc", seconds=20.0)
     run(world, newest, command(refusal(world, "b", RECOVER)["remedy"], RESET))
     assert_serving(world, "abc")

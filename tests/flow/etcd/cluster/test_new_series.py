@@ -70,7 +70,7 @@ def test_form_is_refused(world):
     assert not world.etcd.processes
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_member_that_got_the_series_after_its_join_waits_with_a_hint(world):
     world.mesh("ab", spare="c")
     world.net.nodes["b"].machine.etcd = NEWER
@@ -87,7 +87,7 @@ def test_a_member_that_got_the_series_after_its_join_waits_with_a_hint(world):
     assert world.formed("abc")
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_member_of_a_cluster_that_already_runs_the_series_can_recover(tmp_path):
     world = three_voters(tmp_path)
     for name in "abc":

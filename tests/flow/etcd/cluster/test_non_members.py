@@ -57,7 +57,7 @@ def set_mode(world, name, mode):
     spec.write_text(re.sub(r"mode: \w+", f"mode: {mode}", spec.read_text()))
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_every_command_says_why_this_node_cannot_run_etcd_and_keeps_its_rule(world):
     for command, rule in RULES.items():
         error = refusal(world, "d", command)
@@ -68,7 +68,7 @@ def test_every_command_says_why_this_node_cannot_run_etcd_and_keeps_its_rule(wor
     assert typed(world, "a", "mesh etcd env")[0] == 0
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 @cases(
     "has_package, mode, cause",
     {
@@ -97,13 +97,13 @@ def test_the_hint_makes_the_node_a_member_of_etcd(world, has_package, mode, caus
     assert "ETCDCTL_CERT" in exports
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_an_installation_without_the_packages_is_told_to_install_etcd_itself(world):
     world.host("d").paths.packaged.unlink()
     assert "install the package etcd-server," in refusal(world, "d", "restart")["remedy"]
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_voter_whose_mode_was_changed_is_not_sent_to_another_member(world):
     set_mode(world, "b", "local")
     hint = refusal(world, "b", "recover")["remedy"]

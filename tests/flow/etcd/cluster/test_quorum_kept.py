@@ -53,7 +53,7 @@ def go(world, name, consent):
     world.settle()
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_following_the_hint_of_a_refused_removal_keeps_the_whole_cluster(two_off):
     before = disk(two_off.net.nodes["a"])
     for name in "cd":
@@ -69,7 +69,7 @@ def test_following_the_hint_of_a_refused_removal_keeps_the_whole_cluster(two_off
     assert serves(two_off, *"abcd")
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_with_two_of_four_voters_offline_only_one_can_be_removed(two_off):
     go(two_off, "c", Override(without_quorum=True))
     lines = two_off.net.nodes["a"].console.said
@@ -86,7 +86,7 @@ def test_with_two_of_four_voters_offline_only_one_can_be_removed(two_off):
     assert serves(two_off, "a", "b", "d")
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_removals_on_both_sides_of_a_partition_do_not_end_the_cluster(tmp_path):
     """a and b may each remove one of the four voters, but the cluster cannot lose two."""
     world = three_voters(tmp_path)

@@ -56,7 +56,7 @@ def join_d(world):
     world.timers(*"abcd", seconds=7.0, rounds=3)
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_new_member_without_the_setting_takes_the_cluster_s_quota(world):
     spec = world.host("d").paths.spec
     join_d(world)
@@ -64,7 +64,7 @@ def test_a_new_member_without_the_setting_takes_the_cluster_s_quota(world):
     assert "quota" not in spec.read_text()
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_new_member_learns_a_quota_that_no_member_announces(world):
     """The start guard has to ask etcd, as it does among members of the previous release."""
     for host in map(world.host, "abc"):
@@ -77,7 +77,7 @@ def test_a_new_member_learns_a_quota_that_no_member_announces(world):
     assert (running(world, "d"), accepts_writes(world)) == (512, True)
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_new_member_with_a_smaller_quota_takes_the_cluster_s_quota(world):
     write(world, "d", "quota_mb: 256")
     join_d(world)
@@ -126,7 +126,7 @@ def quotas(world, names="abc"):
     return [running(world, name) for name in names]
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_one_spec_raises_the_quota_of_all_members_and_lowers_it_again(tmp_path):
     world = three_voters(tmp_path)
     for options, quota_mb in (("quota_mb: 1024", 1024), ("quota_mb: 300", 300), ("", 256)):
@@ -199,7 +199,7 @@ def without_the_member_that_asked(scratch):
 orphaned = given(without_the_member_that_asked)
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 @pytest.mark.parametrize("event", ["restart", "power cut", "recovery", "join"])
 def test_the_quota_outlasts_the_member_that_asked_for_it(orphaned, event):
     if event == "restart":
@@ -239,7 +239,7 @@ def upgraded_with_drop_ins(scratch, used_mb, **drop_ins):
     return world
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 @pytest.mark.parametrize("used_mb", [1, 300])
 def test_a_larger_quota_from_systemctl_edit_outlasts_the_upgrade(tmp_path, used_mb):
     world = upgraded_with_drop_ins(tmp_path, used_mb, b=2048)
@@ -255,7 +255,7 @@ def test_a_larger_quota_from_systemctl_edit_outlasts_the_upgrade(tmp_path, used_
     assert (quotas(world), quota.installed(world.host("a"))) == ([2048] * 3, 2048)
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_the_quota_falls_once_the_drop_in_is_removed(tmp_path):
     world = upgraded_with_drop_ins(tmp_path, 1, b=2048)
     world.timers(*"abc", rounds=2)

@@ -8,7 +8,7 @@ from tests.flow.arranged import given
 from tests.flow.growing import learners, off, three_voters
 from tests.flow.removing import finish, sign
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 
 
 @given

@@ -9,8 +9,8 @@ from keel.mesh.channel import rpc
 from keel.mesh.etcd.backup import snapshots
 from keel.mesh.etcd.cluster import reset as reset_flow, reset_record
 from keel.mesh.etcd.local import service as local_etcd
-from keel.mesh.etcdmsg import Ask, savereceived
-from keel.mesh.etcdmsg.clustermessages import LOG, LogAnswer
+from keel.mesh.etcdmsg import Ask, save_received
+from keel.mesh.etcdmsg.cluster_messages import LOG, LogAnswer
 from keel.mesh.etcdstate import Reset, Stage, files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import dsse
@@ -93,7 +93,7 @@ def test_the_plan_and_the_reset_itself_have_the_caution_for_patroni(world):
     assert said.index("Patroni") < said.index("Saved this member's data")
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_returning_members_of_the_old_cluster_join_the_new_cluster(world):
     die(world, *"bc")
     reset(world, "b", "c")
@@ -123,7 +123,7 @@ def test_old_members_learn_of_a_reset_from_any_member_before_their_etcd_starts(w
     assert "c" not in world.etcd.processes
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_partitioned_old_cluster_is_abandoned_when_the_partition_heals(world):
     """b and c are declared dead, but are only cut off. They have a leader until the link heals."""
     world.net.partition("a", "bc")
@@ -208,7 +208,7 @@ def waits_for_a_member(world, name):
     return rules[-1:] == ["start-alone"] and world.host(name).units.state(UNIT).active != "inactive"
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_without_the_signer_the_data_can_only_be_saved_as_a_snapshot(world):
     die(world, *"ac")
     assert refused(lambda: reset(world, "a", "c", at="b")) == "reset-no-signer"
@@ -240,7 +240,7 @@ def test_no_temporary_etcd_starts_without_the_revocation_list(world):
     assert reset_flow.save_only(host)[1].keys == 1
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_the_snapshot_of_a_learner_has_no_key_count(world):
     world.etcd.catch_up_seconds = 1e9
     world.join("d", world.invite("a"))
@@ -253,7 +253,7 @@ def test_the_snapshot_of_a_learner_has_no_key_count(world):
 
 
 @pytest.mark.parametrize(("lacks", "rule"), [(0, None), (1, "reset-not-newest")])
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_learners_last_write_counts_although_its_log_does_not_commit_it(world, lacks, rule):
     world.etcd.catch_up_seconds = 1e9
     world.join("d", world.invite("a"))
@@ -342,7 +342,7 @@ def test_a_reset_waits_until_user_authentication_is_disabled(world):
     )
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_restored_signer_learns_of_the_reset(tmp_path):
     world = two_left(tmp_path)
     host = world.host("a")
@@ -406,7 +406,7 @@ def test_the_signer_checks_for_a_leader_and_signs_the_same_cluster_twice(world):
     assert refused(lambda: reset_record.grant(host, node, me, formation)) == "reset-has-leader"
     die(world, *"bc")
     first, again = (
-        savereceived.parse_record(reset_record.grant(host, node, me, formation)) for _ in range(2)
+        save_received.parse_record(reset_record.grant(host, node, me, formation)) for _ in range(2)
     )
     assert (again.cluster_id, again.members) == (first.cluster_id, first.members)
     assert again.epoch > first.epoch
@@ -445,7 +445,7 @@ def test_a_cluster_that_is_newer_than_the_last_reset_is_kept(world):
     assert files.load_cluster(host) == newer
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_an_interrupted_reset_is_abandoned_after_a_reset_on_another_member(tmp_path):
     world = two_left(tmp_path)
     node = world.net.nodes["b"]

@@ -11,7 +11,7 @@ from tests.flow.etcd.cluster.reset_kit import reset
 from tests.flow.faults.stories_reset import holds, one_left
 from tests.flow.held import codes, failed
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 world = given(one_left)
 
 

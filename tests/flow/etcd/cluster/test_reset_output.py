@@ -15,7 +15,7 @@ from tests.flow.replace.replace_kit import (
     with_key,
 )
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 world = given(three)
 
 

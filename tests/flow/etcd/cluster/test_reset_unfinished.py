@@ -15,7 +15,7 @@ from tests.flow.replace.replace_kit import (
     three,
 )
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 
 
 def interrupted_reset(scratch, **behind):

@@ -6,8 +6,8 @@ import pytest
 
 from keel.formats import codec
 from keel.mesh.etcd.cluster import restart
-from keel.mesh.etcd.errors import GrpcCode
 from keel.mesh.etcd.local import start_guard
+from keel.mesh.etcd_errors import GrpcCode
 from keel.mesh.membership.records import RESTART
 from keel.mesh.node import store
 from keel.mesh.reconcile import apply
@@ -65,7 +65,7 @@ def down(world):
     world.net.nodes["b"].units.stop(ETCD_UNIT)
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 @pytest.mark.parametrize(
     ("happens", "why"),
     [
@@ -129,13 +129,13 @@ def test_etcd_is_not_stopped_if_the_guard_would_refuse_the_start(world):
     assert starts(world, "b") == before
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_voter_that_does_not_know_the_request_has_not_consented(world):
     world.net.unanswered.add(("b", RESTART))
     assert restart.restart(world.host("a"), world.loaded("a")).waiting_for == "b"
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_voter_that_is_not_a_peer_prevents_a_restart(world):
     host, node = world.host("a"), world.loaded("a")
     blocked = replace(node, suspended=frozenset({world.loaded("b").key}))
@@ -155,7 +155,7 @@ def test_a_restart_waits_if_etcd_does_not_list_the_voters(world):
     assert refused(world, "a") == "the other voters: etcd did not list its voters in time"
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_apply_restarts_an_etcd_with_outdated_settings(world):
     node = world.net.nodes["b"]
     node.paths.etcd_condition.parent.mkdir(parents=True, exist_ok=True)

@@ -7,7 +7,7 @@ from functools import partial
 import pytest
 
 from keel.mesh.etcd.cluster import restart
-from keel.mesh.etcd.errors import GrpcCode
+from keel.mesh.etcd_errors import GrpcCode
 from keel.values.types import LOCALHOST
 from tests.fakes.etcd import UNIT, FakeGateway
 from tests.flow.arranged import given

@@ -21,7 +21,7 @@ from tests.flow.growing import (
 from tests.flow.held import codes
 from tests.flow.replace.replace_kit import command, hint_of, living, run, until_voters
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 RECOVER = "mesh etcd recover"
 
 

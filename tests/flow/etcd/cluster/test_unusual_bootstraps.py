@@ -48,7 +48,7 @@ def test_a_signer_that_was_killed_during_a_join_continues_the_same_attempt(world
     assert files.load_cluster(world.host("c")).formation == formation.formation
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_token_announces_what_the_join_means_for_etcd(fresh):
     """Only the signer's token announces a bootstrap, and only if one other member is ready."""
     for name in "abcd":
@@ -73,7 +73,7 @@ def test_a_token_announces_what_the_join_means_for_etcd(fresh):
     assert fresh.invite("a").etcd is EtcdHint.RUNNING
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_the_members_with_the_earliest_certificates_bootstrap_the_cluster(world):
     """b was offline when c joined, so no cluster started. Both are online when d joins."""
     world.net.nodes["b"].alive = False
@@ -87,7 +87,7 @@ def test_the_members_with_the_earliest_certificates_bootstrap_the_cluster(world)
     assert voters(world) == "abc"
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_new_members_wait_until_an_attempt_without_a_quorum_is_abandoned(world):
     for name in "bc":
         world.etcd.guards[name] = lambda: False
@@ -130,7 +130,7 @@ def test_no_member_certificate_is_issued_without_an_intermediate(fresh):
         local_etcd.issue_leaves(fresh.host("a"), fresh.loaded("a"))
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_the_pass_that_completes_a_bootstrap_is_soon_followed_by_another_pass(world):
     """Only the next pass knows of the cluster in all its steps, and adds waiting nodes."""
     world.join("c", world.tokens["c"])
@@ -146,7 +146,7 @@ def test_the_pass_that_completes_a_bootstrap_is_soon_followed_by_another_pass(wo
     assert not steps["etcd"].open
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_signer_without_record_and_log_starts_no_bootstrap_beside_a_leader(tmp_path):
     world = three_formed(tmp_path)
     host = world.host("a")
@@ -185,7 +185,7 @@ def is_cut_off(world):
     world.net.cut("b", "c")
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 @cases(
     "stage, etcd",
     {

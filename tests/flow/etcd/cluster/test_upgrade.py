@@ -112,7 +112,7 @@ def test_the_dry_run_shows_the_version_of_each_member_and_changes_nothing(world)
     assert runs(world) == ["3.5.16", NEWEST, "3.5.16"]
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_the_next_series_requires_a_recent_release_on_every_member(world):
     upgrade(world, "b")
     offer(world, "3.6.14")
@@ -159,7 +159,7 @@ def test_a_version_that_is_already_installed_is_only_started(world):
     assert typed(world, "c", "mesh etcd upgrade --dry-run")[1].endswith("There is nothing to do.")
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_the_next_run_makes_a_restart_that_had_to_wait(world):
     def and_b_is_down(call):
         world.net.nodes["b"].units.stop(UNIT)
@@ -308,7 +308,7 @@ def test_a_failing_apt_fails_no_pass_and_is_asked_again(world):
     assert len(update_warnings(world, "b")) == 1
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_the_next_run_starts_a_revision_that_is_only_installed(world):
     def and_b_is_down(call):
         world.net.nodes["b"].units.stop(UNIT)

@@ -9,7 +9,7 @@ from keel.mesh.channel import rpc
 from keel.mesh.etcd.ca import revocation
 from keel.mesh.etcd.credentials import client_port, signing as credential_signing
 from keel.mesh.etcd.local import start_guard
-from keel.mesh.etcdmsg.credentialmessages import SIGN, SignCredential, SignCredentialAnswer
+from keel.mesh.etcdmsg.credential_messages import SIGN, SignCredential, SignCredentialAnswer
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdpki.certs import Algorithm
 from keel.mesh.etcdpki.crls import Reason

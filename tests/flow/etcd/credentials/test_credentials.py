@@ -16,7 +16,7 @@ from keel.mesh.etcd.credentials import (
     turns,
 )
 from keel.mesh.etcd.credentials.commands import ListedProgram
-from keel.mesh.etcdmsg.credentialmessages import SIGN, SignCredential, SignCredentialAnswer
+from keel.mesh.etcdmsg.credential_messages import SIGN, SignCredential, SignCredentialAnswer
 from keel.mesh.etcdpki import Credential, certs, chain
 from keel.mesh.etcdpki.ledger import valid_credentials
 from keel.mesh.etcdpki.profile import CertificateKind
@@ -101,7 +101,7 @@ def revoked(world):
     return {one.serial for one in crl(world).revoked}
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 @pytest.mark.parametrize("at", ["a", "b"])
 def test_a_program_s_certificate_is_installed_and_renewed_every_month(world, at):
     """On the signer and on another member, the same key gets a new certificate every month."""
@@ -587,7 +587,7 @@ def test_an_answer_with_another_member_s_certificate_is_rejected(world):
     assert isinstance(before.leaf, x509.Certificate)
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_signer_whose_ledger_lost_a_program_learns_of_it_at_its_next_boot(world):
     a = world.net.nodes["a"]
     older = a.paths.ledger.read_bytes()

@@ -10,7 +10,7 @@ from tests.flow.arranged import arranged, given
 from tests.flow.commands import document
 from tests.flow.growing import three_in_a_cluster
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 
 
 @given

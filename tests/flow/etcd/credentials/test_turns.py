@@ -73,7 +73,7 @@ def gaps(starts):
     return [late - early for (early, _), (late, _) in pairwise(starts)]
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_slow_restarts_succeed_one_after_the_other(world):
     starts = provide(world, seconds=100)
     make_due(world, "abc")
@@ -97,7 +97,9 @@ def test_a_pass_does_not_wait_for_a_slow_command_but_the_next_passes_come_soon(w
 def test_of_members_that_ask_at_once_only_the_lowest_key_starts(world):
     starts = provide(world, seconds=100)
     make_due(world, "abc")
-    asking = turns.Turn(stage=turns.Stage.ASKING, since=world.net.clock.monotonic(), program="api")
+    asking = turns.CommandTurn(
+        stage=turns.Stage.ASKING, since=world.net.clock.monotonic(), program="api"
+    )
     for name in "abc":
         turns.save(world.host(name), asking)
     by_key = sorted("abc", key=lambda name: world.loaded(name).key)
@@ -161,7 +163,7 @@ def test_a_hanging_command_holds_the_others_back(world):
     assert "timed out after 5 minutes" in world.tend_step("a", "programs").text
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_each_member_says_what_waits_and_the_program_can_be_given_up(world):
     starts = provide(world)
     world.net.nodes["a"].units.background_fails = True
@@ -369,7 +371,7 @@ def test_the_plan_names_the_programs_that_keel_restarts_and_the_others(world):
     assert any("vault on c has no --run command" in one for one in world.host("a").console.said)
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_rotation_restarts_a_program_on_one_member_at_a_time(world):
     starts = provide(world, seconds=40)
     start(world)

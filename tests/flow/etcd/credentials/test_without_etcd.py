@@ -5,8 +5,8 @@ import shutil
 import pytest
 from cryptography import x509
 
-from keel.mesh.etcd.ids import client_url
 from keel.mesh.etcd.rotation.phases import RotationPhase
+from keel.mesh.etcd_ids import client_url
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
@@ -26,7 +26,7 @@ from tests.flow.replace.replace_kit import (
     three,
 )
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 CREATE = "mesh etcd credentials app --owner 1000"
 
 

@@ -7,8 +7,8 @@ from pathlib import Path
 
 from keel.cli.etcd import form as cli_form
 from keel.mesh.channel import rpc
-from keel.mesh.etcd.form import measure
-from keel.mesh.etcdmsg.formmessages import Measure, Measured
+from keel.mesh.etcd_form import measure
+from keel.mesh.etcdmsg.form_messages import Measure, Measured
 from keel.ports.local_etcd import ForeignEtcd
 from keel.results.errors import Exit
 from tests.cases import cases

@@ -8,9 +8,9 @@ import pytest
 from keel.mesh.channel import rpc
 from keel.mesh.channel.exchange import ETCD_PATH
 from keel.mesh.etcd.ca import enrol
-from keel.mesh.etcd.form.form_plan import Action
+from keel.mesh.etcd_form.form_plan import Action
 from keel.mesh.etcdmsg import Ask, Grant, TakeGrant
-from keel.mesh.etcdmsg.formmessages import (
+from keel.mesh.etcdmsg.form_messages import (
     ENROLLED,
     ENROLMENT,
     RESERVE,
@@ -19,7 +19,7 @@ from keel.mesh.etcdmsg.formmessages import (
     Reserve,
     ReserveAnswer,
 )
-from keel.mesh.etcdstate import Stage, Wanted, files, reservationfile
+from keel.mesh.etcdstate import Stage, Wanted, files, reservation_file
 from keel.mesh.etcdstate.signer import signer_of
 from keel.mesh.etcdstate.state import State
 from keel.mesh.node import store
@@ -31,7 +31,7 @@ from tests.flow.etcd.form.form_kit import without_root
 from tests.flow.world import World
 from tests.raises import raises
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 
 
 def all_trust(world, names):
@@ -92,7 +92,7 @@ def test_form_creates_the_root_and_the_cluster(tmp_path):
     world.rest("a", "b", "c")
     one_cluster(world, "abc")
     for name in "abc":
-        assert reservationfile.load(world.host(name)) is None
+        assert reservation_file.load(world.host(name)) is None
     world.tends("abc")  # These passes install the client ports' certificates.
     again = world.form("a")
     assert isinstance(again, Done)
@@ -180,7 +180,7 @@ def silent(world):
 def reserved_for_b(world, name="a"):
     all_trust(world, "abc")
     with store.locked(world.host(name)):
-        reservationfile.reserve(
+        reservation_file.reserve(
             world.host(name), world.spec(name), world.loaded(name), world.loaded("b").key
         )
     return "a"
@@ -214,8 +214,8 @@ def test_a_refused_reservation_releases_all_members_and_names_the_member(tmp_pat
     with raises(Refused, "reserve-taken") as refused:
         world.form(name)
     assert refused.value.text.startswith("cannot form the cluster with c: b is already forming")
-    assert reservationfile.load(world.host("a")) is None
-    assert reservationfile.load(world.host("b")) is None
+    assert reservation_file.load(world.host("a")) is None
+    assert reservation_file.load(world.host("b")) is None
     assert State(world.host("a")).authority is None
 
 
@@ -231,7 +231,7 @@ def test_a_member_that_stops_responding_during_the_reservations_is_named(
     assert f"when {last} responds" in refused.value.remedy()
     assert (f"--without {last}" in refused.value.remedy()) == enough_remain
     for each in names:
-        assert reservationfile.load(world.host(each)) is None
+        assert reservation_file.load(world.host(each)) is None
 
 
 # --- concurrent runs
@@ -285,7 +285,7 @@ def test_an_unused_root_is_moved_aside_after_another_node_has_formed_the_cluster
     with raises(Refused, "form-lost"):
         world.form("a")
     assert State(world.host("a")).authority is None
-    assert reservationfile.load(world.host("a")) is None
+    assert reservation_file.load(world.host("a")) is None
     (aside,) = world.host("a").files.names(world.host("a").paths.left)
     assert "roots" in world.host("a").files.names(world.host("a").paths.left / aside)
     world.timers(seconds=30, rounds=2)
@@ -440,7 +440,7 @@ def test_only_a_trust_root_that_has_reserved_a_member_can_enrol_that_member(tmp_
     ask(world, RESERVE, Reserve(), ReserveAnswer)
     assert isinstance(ask(world, ENROLMENT, Ask(), EnrolmentAnswer), EnrolmentAnswer)
     ask(world, RESERVE, Reserve(release=True), ReserveAnswer)
-    assert reservationfile.load(world.host("c")) is None
+    assert reservation_file.load(world.host("c")) is None
 
 
 @cases(

@@ -11,7 +11,7 @@ from tests.flow.etcd.form.form_kit import mesh_without_root
 from tests.flow.world import World
 from tests.raises import raises
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 
 
 @given

@@ -4,14 +4,14 @@ from datetime import timedelta
 
 import pytest
 
-from keel.mesh.etcd.form import measure
+from keel.mesh.etcd_form import measure
 from keel.ports.local_etcd import ForeignEtcd
 from keel.results.errors import Refused
 from tests.flow.etcd.form.form_kit import without_root
 from tests.flow.growing import three_in_a_cluster
 from tests.raises import raises
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 
 
 def test_keel_s_own_etcd_is_not_foreign(tmp_path):

@@ -5,7 +5,7 @@ from datetime import timedelta
 import pytest
 
 from keel.mesh import etcd
-from keel.mesh.etcdstate import files, reservationfile
+from keel.mesh.etcdstate import files, reservation_file
 from keel.mesh.etcdstate.state import State
 from keel.mesh.node import store
 from keel.results.errors import Refused
@@ -13,14 +13,14 @@ from tests.flow.arranged import given
 from tests.flow.etcd.form.form_kit import without_root
 from tests.raises import raises
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 world = given(without_root)
 
 
 def reserve(world, name, *, by):
     host = world.host(name)
     with store.locked(host):
-        return reservationfile.reserve(
+        return reservation_file.reserve(
             host, world.spec(name), world.loaded(name), world.loaded(by).key
         )
 
@@ -29,7 +29,7 @@ def test_a_member_with_an_unconfirmed_network_change_is_not_reserved(world):
     world.open_window("c", "b")
     with raises(Refused, "reserve-window"):
         reserve(world, "c", by="a")
-    assert reservationfile.load(world.host("c")) is None
+    assert reservation_file.load(world.host("c")) is None
 
 
 def test_a_member_with_a_wrong_clock_is_not_reserved(world):
@@ -37,7 +37,7 @@ def test_a_member_with_a_wrong_clock_is_not_reserved(world):
     world.sync("c")
     with raises(Refused, "clock-off"):
         reserve(world, "c", by="a")
-    assert reservationfile.load(world.host("c")) is None
+    assert reservation_file.load(world.host("c")) is None
 
 
 def test_a_reservation_keeps_other_nodes_out_for_ten_minutes(world):
@@ -62,7 +62,7 @@ def test_a_founder_that_is_reserved_for_another_node_makes_no_root(fresh):
     host = fresh.host("a")
     assert etcd.after_create(host, fresh.spec("a"), fresh.loaded("a")) == ()
     assert State(host).authority is None
-    reservationfile.release(host, fresh.loaded("b").key)
+    reservation_file.release(host, fresh.loaded("b").key)
     fresh.create("a")
     assert State(host).authority is not None
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from keel.mesh.etcdstate import files, reservationfile
+from keel.mesh.etcdstate import files, reservation_file
 from keel.mesh.etcdstate.signer import signer_of
 from keel.mesh.etcdstate.state import State
 from keel.results.errors import Refused
@@ -10,7 +10,7 @@ from tests.flow.arranged import given
 from tests.flow.etcd.form.form_kit import without_root
 from tests.raises import raises
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 world = given(without_root)
 
 
@@ -23,7 +23,7 @@ def suspend_after_reserving(world, meanwhile):
         say(text)
         if all(world.host(name).paths.forming.exists() for name in "abc"):
             console.say = say
-            world.net.clock.sleep(reservationfile.RESERVED_FOR.total_seconds())
+            world.net.clock.sleep(reservation_file.RESERVED_FOR.total_seconds())
             meanwhile()
 
     console.say = say_and_stop

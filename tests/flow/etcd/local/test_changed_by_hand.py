@@ -75,7 +75,7 @@ def test_a_member_that_keel_did_not_add_is_named_with_the_command_that_removes_i
     assert set("ab") <= set(world.etcd.processes)
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_member_with_a_full_disk_does_not_advise_removing_a_new_voter(world):
     """b can append to its files, but cannot store new roster records."""
     victim = world.net.nodes["b"]
@@ -167,7 +167,7 @@ def test_an_etcd_that_was_stopped_or_disabled_is_started_and_enabled_again(world
 
 
 @pytest.mark.parametrize("runtime", [False, True], ids=["permanently", "until the next boot"])
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_masked_etcd_stays_down_and_the_hint_says_how_to_start_it(world, runtime):
     unit = world.net.nodes["c"].units.unit(UNIT)
     world.net.nodes["c"].units.stop(UNIT)
@@ -205,7 +205,7 @@ def without_the_guard(world):
     return guard
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_an_etcd_that_was_started_without_the_guard_is_reported_and_not_restarted(world):
     guard = without_the_guard(world)
     (text,) = warning_texts(world, "c", "etcd-unguarded")
@@ -224,7 +224,7 @@ def test_an_etcd_that_was_started_without_the_guard_is_reported_and_not_restarte
     assert [warned(world, name) for name in FOUNDERS] == [[], [], []]
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_changed_unit_is_reported_and_not_started(world):
     unit = world.net.nodes["c"].units.unit(UNIT)
     unit.runs = UnitRuns(start="{ path=/opt/etcd ; argv[]=/opt/etcd ; }")

@@ -10,9 +10,9 @@ from ipaddress import IPv6Address
 import pytest
 
 from keel.mesh.channel import rpc
-from keel.mesh.etcd.errors import GrpcCode
 from keel.mesh.etcd.local import fence, fence_policy, log_reports
-from keel.mesh.etcd.local.log_reports import AskLogEnd, LogReport, Witness
+from keel.mesh.etcd.local.log_reports import AskLogEnd, LogReport, ReportedLog
+from keel.mesh.etcd_errors import GrpcCode
 from keel.mesh.etcdmsg import PROBE_SECONDS
 from keel.mesh.handlers.log_end import TURN_SECONDS
 from keel.mesh.membership.records import LOG_END
@@ -307,13 +307,13 @@ def test_a_copy_does_not_start_beside_a_broken_channel(three, fault):
 @pytest.mark.parametrize(("voters", "lacked"), [((1, 2, 3), {"a"}), ((7, 8, 9), set())])
 def test_a_witness_from_before_a_reset_is_not_passed_on(voters, lacked):
     """The previous release remembers its witness across a reset, which changes every ID."""
-    told = Witness(key="a", commit=900, applied=900, applied_term=5, voters=voters)
+    told = ReportedLog(key="a", commit=900, applied=900, applied_term=5, voters=voters)
     log = log_reports.as_log(LogReport(member_id=2, commit=9, end=9, voters=(1, 2), witness=told))
     known = fence_policy.learn(fence_policy.Known(), {"b": log}, "ab")
     assert fence_policy.missing(log, known).keys() == lacked
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_dead_witness_is_replaced(gone_back):
     boot_both(gone_back)
     gone_back.off("a", seconds=120)

@@ -5,7 +5,7 @@ import pytest
 from keel.mesh.doctor.etcd_option_checks import CHANGE_SECONDS
 from keel.mesh.doctor.examination import IPV4_LOCALHOST
 from keel.mesh.etcd.local import in_use
-from keel.mesh.etcdconf.envfile import options_of_env
+from keel.mesh.etcdconf.env_file import options_of_env
 from keel.places.unit_names import ETCD_UNIT
 from keel.spec.model import Etcd
 from tests.flow.arranged import given

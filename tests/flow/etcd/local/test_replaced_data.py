@@ -15,7 +15,7 @@ from tests.flow.etcd.cluster.reset_kit import RESET_DONE, reset
 from tests.flow.growing import FOUNDERS, the_cluster, three_with_a_past
 from tests.flow.held import warned
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 world = given(three_with_a_past)
 
 

@@ -1,11 +1,11 @@
-"""The disk age: how a member counts it, and how the start guard asks other members for it."""
+"""The disk counter: how a member counts it, and how the start guard asks other members for it."""
 
 import json
 import shutil
 
 import pytest
 
-from keel.mesh.etcd.local import disk_age
+from keel.mesh.etcd.local import disk_counter
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.node import catch_up, self_record, store
@@ -33,12 +33,12 @@ pair = given(two_members)
 three = given(three_with_a_past)
 
 
-def test_another_member_remembers_the_highest_published_disk_age(pair):
-    assert ask_members(pair.host("b")).remembered_age == 0
+def test_another_member_remembers_the_highest_published_disk_counter(pair):
+    assert ask_members(pair.host("b")).remembered_count == 0
     self_record.refresh(pair.host("b"), pair.spec("b"), pair.loaded("b"), lived=7)
     pair.sync("b")
     pair.settle()
-    assert ask_members(pair.host("b")).remembered_age == 7
+    assert ask_members(pair.host("b")).remembered_count == 7
 
 
 def test_unreachable_members_are_asked_for_a_minute(pair):
@@ -48,24 +48,24 @@ def test_unreachable_members_are_asked_for_a_minute(pair):
     assert 60 <= pair.net.clock.monotonic() - before < 65
 
 
-def test_each_start_of_etcd_raises_the_disk_age_once(world):
+def test_each_start_of_etcd_raises_the_disk_counter_once(world):
     formed(world)
     world.tend("b")
-    before = files.load_disk_age(world.host("b")).counter
+    before = files.load_disk_counter(world.host("b")).counter
     world.tend("b")
-    assert files.load_disk_age(world.host("b")).counter == before
+    assert files.load_disk_counter(world.host("b")).counter == before
     world.net.nodes["b"].units.restart(UNIT)
     world.net.clock.sleep(20)
     world.tend("b")
     world.tend("b")
-    assert files.load_disk_age(world.host("b")).counter == before + 1
+    assert files.load_disk_counter(world.host("b")).counter == before + 1
 
 
 def test_a_start_during_the_count_is_counted_by_the_next_pass(world):
     formed(world)
     world.tend("b")
     world.net.clock.sleep(3600)
-    before = files.load_disk_age(world.host("b")).counter
+    before = files.load_disk_counter(world.host("b")).counter
     host = world.host("b")
     units = world.net.nodes["b"].units
 
@@ -75,44 +75,44 @@ def test_a_start_during_the_count_is_counted_by_the_next_pass(world):
         return host.etcd_at(address)
 
     restarts = replace(host, etcd_at=and_restarts)
-    disk_age.count_disk_age(State(restarts, world.loaded("b")))
+    disk_counter.count_disk_counter(State(restarts, world.loaded("b")))
     world.tend("b")
     world.tend("b")
-    assert files.load_disk_age(host).counter == before + 2
+    assert files.load_disk_counter(host).counter == before + 2
 
 
-def test_the_disk_age_is_counted_once_the_node_has_caught_up(world):
+def test_the_disk_counter_is_counted_once_the_node_has_caught_up(world):
     formed(world)
     world.tend("b")
     world.net.nodes["b"].units.restart(UNIT)
     catch_up.mark_behind(world.host("b"))
     world.net.clock.sleep(20)
     assert {step.name for step in world.tend("b") if step.open} == {"lived"}
-    mine = files.load_disk_age(world.host("b")).counter
-    assert ask_members(world.host("b")).remembered_age == mine
+    mine = files.load_disk_counter(world.host("b")).counter
+    assert ask_members(world.host("b")).remembered_count == mine
     world.sync("b")
     world.tend("b")
     world.sync("b")
     world.settle()
     host = world.host("b")
-    assert ask_members(host).remembered_age == mine + 1 == files.load_disk_age(host).counter
+    assert ask_members(host).remembered_count == mine + 1 == files.load_disk_counter(host).counter
 
 
-def test_each_hour_raises_the_disk_age_once(world):
+def test_each_hour_raises_the_disk_counter_once(world):
     formed(world)
     world.tend("b")
-    before = files.load_disk_age(world.host("b")).counter
+    before = files.load_disk_counter(world.host("b")).counter
     for seconds, counted in ((3500, 0), (200, 1), (3300, 1), (400, 2)):
         world.net.clock.sleep(seconds)
         world.tend("b")
         world.tend("b")
-        assert files.load_disk_age(world.host("b")).counter == before + counted
+        assert files.load_disk_counter(world.host("b")).counter == before + counted
 
 
 def remember_later_age(world, name, *, at):
     """The member's disk had run for two more hours before it was restored."""
     host, node = world.host(name), world.loaded(name)
-    age = files.load_disk_age(host).counter + 2
+    age = files.load_disk_counter(host).counter + 2
     record = self_record.due(host, world.spec(name), node, lived=age)
     sealed = node.seal("self", replace(record, counter=record.counter + 20))
     for holder in at:
@@ -137,7 +137,7 @@ def test_a_disk_that_knows_of_its_restore_does_not_start_without_the_others(thre
 
 
 @pytest.mark.parametrize("boots", [True, False], ids=["boot", "restart"])
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_an_intact_disk_starts_once_another_member_responds(three, boots):
     start_alone(three, "c", boots=boots)
     assert {error.rule for name, error in three.refused if name == "c"} == {"start-alone"}
@@ -164,7 +164,7 @@ def test_the_proof_of_one_refusal_outlasts_the_member_that_gave_it(three):
     assert "c" not in three.etcd.processes
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_member_that_rejoins_after_a_reset_is_no_longer_restored(three):
     remember_later_age(three, "c", at="b")
     die(three, "bc")
@@ -176,7 +176,7 @@ def test_a_member_that_rejoins_after_a_reset_is_no_longer_restored(three):
     assert "restored" not in codes(three, "c")
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_restored_disk_that_started_unaware_stays_restored_until_its_recovery(three):
     remember_later_age(three, "c", at="ab")
     three.timers(*"abc", seconds=3700.0, rounds=4)
@@ -193,7 +193,7 @@ def test_a_restored_disk_that_started_unaware_stays_restored_until_its_recovery(
     assert "restored" not in codes(three, "c")
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 @pytest.mark.parametrize("knows", ["abc", "bc"], ids=["before the reset", "after the reset"])
 def test_a_reset_ends_the_restore_whenever_the_proof_arrives(three, knows):
     remember_later_age(three, "a", at=knows)
@@ -232,7 +232,7 @@ def as_release_0_10_wrote(world, name):
         path.write_text(json.dumps(fields))
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 @pytest.mark.parametrize("is_old_release", [False, True])
 def test_restored_data_does_not_vote_although_keels_state_is_current(three, is_old_release):
     if is_old_release:

@@ -71,7 +71,7 @@ def guard(world, name):
 def remember_later_age(world, name, *, at):
     """Only `at` has a self record from a later state of the member's disk."""
     host, node = world.host(name), world.loaded(name)
-    age = files.load_disk_age(host).counter + 1
+    age = files.load_disk_counter(host).counter + 1
     record = node.seal("self", self_record.due(host, world.spec(name), node, lived=age))
     store.merge_into(world.host(at), world.loaded(at), [record])
 
@@ -101,7 +101,7 @@ def test_etcd_is_kept_from_waiting_only_for_the_dead_members(five, boots):
     assert silent_peers.rules([five.loaded("e").address]) in loaded
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_member_that_joined_during_the_downtime_is_not_refused(three):
     three.net.nodes["b"].units.disable(UNIT)
     die(three, "b")
@@ -150,7 +150,7 @@ def test_a_node_that_reaches_nobody_asks_for_a_minute(three):
     assert three.host("b").paths.catching_up.exists()
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_the_member_that_has_reset_the_cluster_waits_too_once_others_vote(three):
     three.etcd.write_logs()
     die(three, "bc")

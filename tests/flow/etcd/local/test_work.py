@@ -43,7 +43,7 @@ def test_every_member_sees_a_hanging_voter_although_no_pass_runs_there(world, na
     assert f"{name} to serve etcd" in str(typed(world, "c", "mesh status --wait 10s"))
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_hanging_voter_is_alerted_and_sends_no_heartbeat(world):
     spec = world.host("b").paths.spec
     spec.write_text(f"{spec.read_text()}monitor: {{heartbeat: '{URL}'}}\n")

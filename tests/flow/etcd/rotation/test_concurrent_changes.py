@@ -8,14 +8,14 @@ from keel.mesh.etcd.rotation.phases import Action, RotationPhase
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import Direction
-from keel.mesh.recovery import signer_copy
+from keel.mesh.recovery import signer_escrow
 from keel.results.errors import Refused
 from tests.flow.arranged import given
 from tests.flow.etcd.rotation.rotation_kit import drop_old, roll_back, start, until
 from tests.flow.etcd.signer.move_and_replace_kit import export, gone, move, replace, signers
 from tests.flow.growing import three_in_a_cluster
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 world = given(three_in_a_cluster)
 
 
@@ -34,7 +34,7 @@ def ready(world):
             world.tend(name)
             world.kicks.clear()  # a member that is done would start a pass on the signer
         member.follow(State(world.host("a"), world.loaded("a")))
-        signer_copy.maintain(State(world.host("a")))  # The new root signs only once it is copied.
+        signer_escrow.maintain(State(world.host("a")))  # The new root signs only once it is copied.
     raise AssertionError("the members did not follow")
 
 

@@ -59,7 +59,7 @@ def test_the_programs_of_a_silent_member_are_named_with_a_doubt(world):
     assert states(world, "a") == {"copies": "valid", "patroni": "unknown"}
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_every_member_lists_the_certificate_as_ended_until_the_hint_is_typed(world):
     for _ in range(2):  # A repeated command continues, and repeats the hint.
         assert HINT in typed(world, "a", f"{REPLACE} --confirm a")[2]
@@ -77,7 +77,7 @@ def test_every_member_lists_the_certificate_as_ended_until_the_hint_is_typed(wor
     assert states(world, "a")["copies"] == "valid"
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_an_ordinary_rotation_waits_for_the_certificate_and_so_ends_none(world):
     start(world)
     until(world, RotationPhase.AWAITING_CREDENTIALS)
@@ -90,7 +90,7 @@ def test_an_ordinary_rotation_waits_for_the_certificate_and_so_ends_none(world):
     assert states(world, "a") == {"copies": "valid", "patroni": "valid"}
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_the_wait_for_an_exported_certificate_is_the_operator_s_and_blames_no_member(world):
     start(world)
     until(world, RotationPhase.AWAITING_CREDENTIALS)
@@ -103,7 +103,7 @@ def test_the_wait_for_an_exported_certificate_is_the_operator_s_and_blames_no_me
     assert "keel mesh remove b" in str(document(world, "a", "mesh etcd rotate-ca drop-old")[1])
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_programs_get_the_name_of_the_member_that_has_exported_the_certificate(world):
     textfile = world.host("a").paths.textfile
     textfile.parent.mkdir(parents=True, exist_ok=True)
@@ -118,7 +118,7 @@ def test_programs_get_the_name_of_the_member_that_has_exported_the_certificate(w
     assert "keel_etcd_rotation_waits_for_members{} 1" in textfile.read_text()
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_the_log_says_that_the_cluster_was_formed_and_that_a_rotation_began(cluster):
     start(cluster)
     until(cluster, RotationPhase.SWITCHED)

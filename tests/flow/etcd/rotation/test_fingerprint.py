@@ -13,7 +13,7 @@ from tests.flow.commands import typed
 from tests.flow.etcd.rotation.rotation_kit import start, until, use_elsewhere
 from tests.flow.growing import three_in_a_cluster
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 world = given(three_in_a_cluster)
 
 

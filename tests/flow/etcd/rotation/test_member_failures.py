@@ -24,7 +24,7 @@ from tests.flow.growing import three_in_a_cluster
 from tests.flow.held import failed
 from tests.flow.world import World
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 world = given(three_in_a_cluster)
 
 

@@ -2,9 +2,9 @@
 
 import pytest
 
-from keel.mesh.etcd.errors import GrpcCode
 from keel.mesh.etcd.rotation import signer
 from keel.mesh.etcd.rotation.phases import RotationPhase
+from keel.mesh.etcd_errors import GrpcCode
 from keel.mesh.etcdstate import files
 from keel.results.errors import EtcdError
 from keel.values.record_types import replace
@@ -13,7 +13,7 @@ from tests.flow.etcd.rotation.rotation_kit import accepted, until
 from tests.flow.growing import three_in_a_cluster
 from tests.flow.held import codes, status_json
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 
 
 @given

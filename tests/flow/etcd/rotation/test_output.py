@@ -20,7 +20,7 @@ from tests.flow.etcd.rotation.rotation_kit import (
 )
 from tests.flow.growing import three_in_a_cluster
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 
 ROTATE = "mesh etcd rotate-ca"
 

@@ -41,7 +41,7 @@ from tests.flow.growing import three_in_a_cluster
 from tests.flow.held import crl, failed, status_json, warned
 from tests.monitoring.textfile import exporter_on, gauges
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 
 
 world = given(three_in_a_cluster)

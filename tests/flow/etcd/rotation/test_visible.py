@@ -25,7 +25,7 @@ from tests.flow.growing import three_in_a_cluster
 from tests.flow.held import codes, status_json
 from tests.monitoring.textfile import exporter_on, gauges
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 
 ROTATE = "mesh etcd rotate-ca"
 JOURNAL = ("journalctl", "--quiet", "--unit=etcd.service")

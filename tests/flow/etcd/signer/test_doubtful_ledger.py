@@ -39,7 +39,7 @@ def test_the_advice_needs_no_removal(doubtful):
     run(doubtful, "a", command(advice(doubtful, "a")["remedy"], "mesh etcd rotate") + " --dry-run")
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_the_advice_ends_with_the_root(doubtful):
     replace_root(doubtful, "a")
     assert advice(doubtful, "a") is None
@@ -66,7 +66,7 @@ def test_a_takeover_with_older_files_is_doubtful(world):
     assert advice(world, "b")
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_the_note_of_an_earlier_release_counts_until_the_root_has_changed(world):
     path, now = world.host("a").paths.bootstrap_log, world.host("a").clock.now()
     note = {"signer": world.loaded("a").key, "noticed": codec.to_json(now)}

@@ -43,7 +43,7 @@ def test_a_member_with_the_roots_key_takes_over_and_the_old_signer_stops(world):
         signing.require_signer(world.host("a"))
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_member_that_missed_a_record_follows_the_next(world):
     world.net.nodes["c"].power_off()
     for signs in (1, 2):
@@ -56,7 +56,7 @@ def test_a_member_that_missed_a_record_follows_the_next(world):
     assert files.load_signing_record(world.host("c")).signs == 2
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_damaged_record_is_replaced_from_the_roster(world):
     decide(world, "a", 1, 2, 1)
     told(world)

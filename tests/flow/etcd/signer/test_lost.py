@@ -16,7 +16,7 @@ from tests.flow.etcd.signer.lost_kit import without_signer
 from tests.flow.held import warned
 from tests.raises import raises
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 
 WRONG = ("keel mesh leave", "`keel mesh etcd form` to ", "`keel mesh sync`, then")
 """Advice that is harmful or useless after the signer was removed."""

@@ -18,7 +18,7 @@ from tests.flow.held import crl, status_json
 from tests.flow.removing import sign
 from tests.flow.replace import replace_kit
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 
 ADVICE = "revocation-incomplete"
 NEW_ROOT = "keel mesh etcd rotate-ca start --follow"

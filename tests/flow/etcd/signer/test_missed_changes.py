@@ -28,7 +28,7 @@ from tests.flow.held import failed, warned
 from tests.flow.replace.replace_kit import command, die, five, key, run, three, until_voters
 from tests.flow.threats.threats_kit import keep
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 world = given(three)
 
 

@@ -21,7 +21,7 @@ from keel.mesh.etcd.signer import (
 from keel.mesh.etcd.signer.move import HAND_OVER, HandOver, HandOverAnswer
 from keel.mesh.etcd.signer.state import SignerFile
 from keel.mesh.etcdmsg import PROBE
-from keel.mesh.etcdmsg.credentialmessages import Program
+from keel.mesh.etcdmsg.credential_messages import Program
 from keel.mesh.etcdpki import Credential, bundle, certs, chain
 from keel.mesh.etcdpki.certs import Serial
 from keel.mesh.etcdpki.ledger import valid_credentials
@@ -59,7 +59,7 @@ from tests.raises import raises
 world = given(three_voters)
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_move_keeps_the_ledger_and_restarts_no_etcd(world):
     running = dict(world.etcd.processes)
     before = files.load_ledger(world.host("a"))
@@ -73,7 +73,7 @@ def test_a_move_keeps_the_ledger_and_restarts_no_etcd(world):
     grow(world, *"abcd")
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_the_old_signer_may_leave(world):
     with raises(Refused, "leave-holder"):
         world.leave("a")
@@ -111,7 +111,7 @@ def files_kept(world, name):
     return world.host(name).paths.signer_state.exists()
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_new_signer_whose_staged_files_expired_receives_them_again(world):
     """b was offline when its record took effect, and discarded the staged files after an hour."""
     world.net.lose("request", source="a", path="/v1/etcd", skip=PIECES)
@@ -129,7 +129,7 @@ def test_a_new_signer_whose_staged_files_expired_receives_them_again(world):
     signs_for_all(world, "b", FOUNDERS)
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_the_new_signer_signs_at_once_although_another_member_is_offline(world):
     """The previous signer has handed over everything that was signed."""
     world.net.nodes["c"].power_off()
@@ -159,7 +159,7 @@ def test_signer_commands_are_refused_on_other_members(world):
             move(world, source, target)
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_signer_replaced_from_an_export_learns_of_newer_certificates(world):
     file = export(world)
     host, node = world.host("c"), world.loaded("c")
@@ -172,7 +172,7 @@ def test_a_signer_replaced_from_an_export_learns_of_newer_certificates(world):
     assert known.name == "patroni"
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_new_signer_learns_of_the_newer_certificates_of_client_ports(world):
     file = export(world)
     for name in "bc":
@@ -185,7 +185,7 @@ def test_a_new_signer_learns_of_the_newer_certificates_of_client_ports(world):
     assert serials <= {line.serial for line in files.load_ledger(world.host("b")).lines}
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_certificate_revoked_after_the_export_stays_revoked(world):
     host, node = world.host("c"), world.loaded("c")
     credential_commands.provide(host, node, "patroni", "postgres", None)
@@ -198,7 +198,7 @@ def test_a_certificate_revoked_after_the_export_stays_revoked(world):
     assert valid_credentials(files.load_ledger(world.host("b")), host.clock.now()) == ()
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_an_export_may_be_older_than_the_successor_s_own_certificates(world):
     file = export(world)
     host, node = world.host("b"), world.loaded("b")
@@ -222,7 +222,7 @@ RENEWED_WEEKS = 40
 """After this time, each member has its second intermediate certificate."""
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_reported_certificate_is_recovered_only_under_its_signed_name(world):
     """A member's report is not trusted, because an unreadable ledger line would stop the signer."""
     file = export(world)
@@ -240,7 +240,7 @@ def test_a_reported_certificate_is_recovered_only_under_its_signed_name(world):
         codec.loads(Program, raw, max_bytes=len(raw))
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_replaced_signer_that_returns_stops_signing_and_can_remove_its_keys(world):
     file = export(world)
     gone(world)
@@ -258,7 +258,7 @@ def test_a_replaced_signer_that_returns_stops_signing_and_can_remove_its_keys(wo
     signs_for_all(world, "b", FOUNDERS)
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_revocation_by_the_isolated_old_signer_is_kept(world):
     """The old signer continues to sign for the members that it reaches, until it learns of its
     successor."""
@@ -365,7 +365,7 @@ def test_bundle_refuses_a_file_that_is_not_an_export(world, file, expected):
     assert "`keel mesh etcd signer export`" in err[1]
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_bundle_refuses_an_export_that_is_older_than_the_root(world):
     exported(world)
     decide(world, "a", 2, 2, 1)
@@ -377,7 +377,7 @@ def test_bundle_refuses_an_export_that_is_older_than_the_root(world):
     )
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_an_export_does_not_end_the_warning_about_a_missing_recovery_key(tmp_path):
     world = three_voters(tmp_path, has_key=False)
     assert exported(world)[0] == 0
@@ -571,7 +571,7 @@ def test_a_ledger_of_any_size_is_handed_over_in_pieces(world):
     assert files.load_ledger(world.host("b")) == before
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_signer_that_was_already_removed_can_be_replaced(tmp_path):
     world = without_signer(tmp_path)
     replace(world, "b", world.host("a").paths.etcd, None)
@@ -581,7 +581,7 @@ def test_a_signer_that_was_already_removed_can_be_replaced(tmp_path):
     assert "signer-lost" not in [one["code"] for one in status["warnings"]]
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_rotation_continues_on_the_next_signer(world):
     """Two roots are trusted, and the second signs."""
     decide(world, "a", 2, 2, 1)
@@ -596,7 +596,7 @@ def advised(world, name):
     return [note["code"] for note in status_json(world.host(name))["advice"]]
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_takeover_with_an_export_calls_for_a_new_root_on_every_member(world):
     file = export(world)
     gone(world)
@@ -610,7 +610,7 @@ def test_a_takeover_with_an_export_calls_for_a_new_root_on_every_member(world):
         assert "revocation-incomplete" not in advised(world, name)
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_removal_after_a_move_needs_no_new_root(world):
     assert move(world, "a", "b") is None
     sign(world, "a", "c")

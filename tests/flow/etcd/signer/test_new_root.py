@@ -40,7 +40,7 @@ def wanted(world, survivors="bc"):
     rounds(world, survivors)
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_every_etcd_loads_the_new_root_before_that_root_signs(world):
     wanted(world)
     world.etcd.lead("c")  # The leader restarts last.
@@ -77,7 +77,7 @@ def loaded(world, name):
     return len(world.etcd.processes[name].accepts)
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_the_old_signer_that_returns_runs_no_etcd_and_can_join_again(world):
     wanted(world)
     typed(world, "b", REPLACE)
@@ -131,7 +131,7 @@ def dies_while_it_replaces_the_root(world, survivors):
     wanted(world, survivors)
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 @pytest.mark.parametrize(("mesh", "survivors"), [(three_voters, "bc"), (five_voters, "bcde")])
 def test_a_new_root_ends_the_unfinished_replacement_of_the_dead_signer(tmp_path, mesh, survivors):
     world = mesh(tmp_path, has_key=False)

@@ -26,7 +26,7 @@ from tests.flow.replace.replace_kit import (
     until_voters,
 )
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 world = given(three)
 
 

@@ -37,7 +37,7 @@ def test_a_second_root_is_trusted_before_there_is_a_cluster(fresh):
     assert [trusted(fresh, name) for name in "ab"] == [[2, 1]] * 2
 
 
-@pytest.mark.lives
+@pytest.mark.simulated_hours
 def test_a_member_that_missed_a_whole_rotation_gets_the_new_root_and_certificates(world):
     world.net.nodes["c"].power_off()
     for signs, roots in ((1, (2, 1)), (2, (2, 1)), (2, (2,))):

@@ -23,7 +23,7 @@ from tests.flow.removing import remove, sign
 from tests.flow.world import World
 from tests.raises import raises
 
-pytestmark = pytest.mark.lives
+pytestmark = pytest.mark.simulated_hours
 
 LAST_WEEK = 7 * 24 * 3600.0
 
@@ -189,7 +189,7 @@ def test_a_restored_voter_does_not_start_etcd_until_it_is_replaced(world, count)
     put_back(world, "c")
     world.settle()
     if count == "damaged":  # after the sync has fetched the count that other members remember
-        world.host("c").paths.disk_age.write_bytes(b"")
+        world.host("c").paths.disk_counter.write_bytes(b"")
     world.timers("c", rounds=3)
     assert "start-restored" in rules(world, "c")
     assert "c" not in world.etcd.processes
