@@ -62,9 +62,7 @@ def test_a_replaced_signer_that_has_missed_too_many_records_is_told_to_join_agai
     first, *others = warned(world, "a")
     assert first["code"] == "signer-moved"
     assert {one["caused_by"] for one in others} == {"signer-moved"}
-    key = str(world.host("a").paths.root / "recovery.key")
-    add_key, remove, invite, join = commands(first["remedy"].replace("FILE", key))
-    run(world, "a", add_key)
+    remove, invite, join = commands(first["remedy"].replace("FILE", str(world.recovery_key())))
     run(world, "b", f"{remove} --confirm a")
     token = world.scratch() / "token"
     token.write_text(typed(world, "b", invite)[1])

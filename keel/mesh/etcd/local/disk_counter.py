@@ -95,7 +95,7 @@ def count_disk_counter(state: State) -> StepResult:
             files.save_disk_counter(host, stored)
             # `start` was read above, so a start of etcd since then is counted by the next pass.
             stamp = f"{host.clock.monotonic():.0f} {start}".encode()
-            store.save_optional(host, host.paths.disk_counter_counted, stamp)
+            store.save_optional(host, host.paths.disk_counted, stamp)
         node = self_record.refresh(host, state.spec, store.require(host), lived=stored.counter)
     _mark_data(host, status, stored.counter)
     if not _is_published(host, node):
@@ -157,7 +157,7 @@ def _is_published(host: Host, node: Node) -> bool:
 
 def _counted_lately(host: Host, start: str) -> bool:
     """Whether this start of etcd was counted within the last hour. A reboot clears the stamp."""
-    raw = host.files.read(host.paths.disk_counter_counted) or b""
+    raw = host.files.read(host.paths.disk_counted) or b""
     stamp, _, counted = raw.decode(errors="replace").partition(" ")
     age = host.clock.monotonic() - float(stamp) if stamp.isdecimal() else -1.0
     return counted == start and 0 <= age < COUNT_SECONDS
