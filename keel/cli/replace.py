@@ -42,7 +42,8 @@ AFTER_A_THEFT = '"A machine was stolen" in docs/recovery.md'
         argument(
             "--from",
             "PATH",
-            "read the dead signer's keys from an export, or from a copy of its /var/lib/keel/etcd",
+            "read the dead signer's keys with this recovery key, from an export, or from a copy of"
+            " its /var/lib/keel/etcd",
             dest="source",
             type=absolute,
         )

@@ -4,7 +4,8 @@ No member is replaced. A signer that has lost the root's key takes over from its
 
 Invariants:
 * Only the key of a root that the newest signing record trusts is accepted.
-* A signer that responds is not replaced. The check is repeated after the passphrase was entered.
+* A signer that responds is not replaced, nor one that has taken over since this node's last pass.
+  Both are checked after the passphrase was entered.
 * The new signing record skips epochs, so it would outrank a later signer or root. No member that
   responds may therefore follow a newer record. A signer that takes over from itself may have been
   restored, so it must hear from more than half of the other members that can run etcd.
@@ -15,7 +16,7 @@ from collections.abc import Callable
 from keel.mesh.etcd.ca import health_probe
 from keel.mesh.etcd.signer import catch_up, export, record as signer_record, succession
 from keel.mesh.etcdstate.remedies import without_root_key
-from keel.mesh.etcdstate.signer import has_lost_key, signer_epoch
+from keel.mesh.etcdstate.signer import has_lost_key, signer_epoch, verified_signer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.node import removed, store
 from keel.mesh.node.store import Node
@@ -24,6 +25,7 @@ from keel.mesh.replace import other_ways
 from keel.ports import Host
 from keel.results import rule_names
 from keel.results.errors import Refused
+from keel.results.remedy import run
 from keel.values.types import SigningKey
 
 
@@ -41,9 +43,15 @@ def take(host: Host, node: Node, open_files: Callable[[], Opened]) -> SigningKey
             raise
         raise Refused(refusal.rule, refusal.summary(), without_root_key(node)) from None
     node = store.require(host)
-    if not is_own:  # The prompt may have waited for hours.
+    state = succession.up_to_date(State(host, node))  # The prompt may have waited for hours.
+    if (newest := verified_signer(state)) and newest != previous:
+        raise Refused(
+            rule_names.SIGNER_NEWER,
+            f"{node.name_of(newest)} has just become the signer",
+            run("keel mesh etcd tend", "to apply that change"),
+        )
+    if not is_own:
         export.require_signer_gone(host, node)
-    state = succession.up_to_date(State(host, node))
     others = [member for member in health_probe.capable_others(node) if member.key != previous]
     answers = health_probe.probe(state, others)
     export.refuse_outdated(state, answers, signer_epoch(state))

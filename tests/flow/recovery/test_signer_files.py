@@ -5,11 +5,15 @@ import shutil
 import pytest
 
 from keel.mesh.etcdstate.state import State
+from keel.mesh.recovery.signer_files import open_from
+from keel.mesh.replace import signer_role
+from keel.results.errors import Refused
 from tests.cli.test_passphrase import fifo
 from tests.flow.arranged import given
 from tests.flow.commands import document
 from tests.flow.etcd.signer.move_and_replace_kit import WORDS, export, rounds, signs_for_all
 from tests.flow.replace.replace_kit import die, disk_of, key, machines, run, three
+from tests.raises import raises
 
 world = given(three)
 
@@ -54,6 +58,31 @@ def test_a_program_gets_a_certificate_while_the_signer_is_off(world, source):
     die(world, "a")
     run(world, "b", f"mesh etcd credentials rescue --out {out} --bundle {path}")
     assert len(list(out.iterdir())) == 3
+
+
+@pytest.mark.simulated_hours
+def test_a_second_takeover_does_not_displace_the_first(world):
+    die(world, "a")
+    run(world, "b", f"{TAKE_OVER} {key(world)}")
+    status, error = document(world, "c", f"{TAKE_OVER} {key(world)}")
+    assert (status, error["rule"]) == (3, "signer-newer")
+
+
+@pytest.mark.simulated_hours
+def test_a_signer_that_was_replaced_during_its_prompt_does_not_take_its_role_back(world):
+    host = world.host("a")
+    shutil.rmtree(host.paths.roots)
+
+    def open_slowly():
+        opened = open_from(host, key(world), None)
+        die(world, "a")
+        run(world, "b", f"{TAKE_OVER} {key(world)}")
+        world.boot("a")
+        world.sync("a")
+        return opened
+
+    with raises(Refused, "signer-newer"):
+        signer_role.take(host, world.loaded("a"), open_slowly)
 
 
 def test_the_recovery_key_may_come_through_a_pipe(world):

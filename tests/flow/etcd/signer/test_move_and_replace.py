@@ -308,12 +308,15 @@ def test_an_export_is_one_file_that_needs_the_passphrase(world):
             replace(world, "b", root / file, Secret(words))
     assert signers(world, "bc") == []
     line = f"mesh etcd signer replace --from {root}/keys"
-    assert typed(world, "b", f"{line} --dry-run")[1].splitlines()[1:] == [
-        "  - make this node the signer instead of a, with the same root"
-    ]
+    assert typed(world, "b", f"{line} --passphrase-file {root}/words --dry-run")[1].splitlines()[
+        1:
+    ] == ["  - make this node the signer instead of a, with the same root"]
     status, out, err = typed(world, "b", f"{line} --passphrase-file {root}/words")
     assert (status, out) == (0, "Made this node the signer instead of a.")
-    assert err == ["keel: hint: if a is permanently lost, run `keel mesh replace a --key FILE`"]
+    assert err == [
+        "keel: hint: if a is permanently lost, run `keel mesh replace a --key FILE`",
+        f"keel: hint: keep {root}/keys outside the mesh, and not on this node",
+    ]
 
 
 def test_an_export_makes_a_certificate_for_a_week_anywhere(world):
@@ -333,7 +336,7 @@ def test_an_export_makes_a_certificate_for_a_week_anywhere(world):
         )
         root = certs.fingerprint(files.load_roots(world.host("a"))[0])
         assert validity.startswith("keel: Created a certificate that is valid until 2026-01-08T")
-        assert origin.startswith("keel: Signed with root g1 from the export of 2026-01-01T")
+        assert origin.startswith("keel: Signed with root g1 from the signer's files of 2026-01-01T")
         assert fingerprint == f"keel: The root's fingerprint is {root}."
         (leaf,) = certs.parse_pem_certificates((place / "cert.pem").read_bytes(), most=1)
         credential = Credential(leaf=leaf, chain=(), key=Secret((place / "key.pem").read_bytes()))
