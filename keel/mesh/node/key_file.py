@@ -47,17 +47,19 @@ def find(host: Host, node: Node) -> Path | None:
     return None if file is None or _is_gone(host, Path(file), key) else Path(file)
 
 
-def update(host: Host, node: Node) -> None:
-    """Bring the note up to date, from which the self record takes its word."""
+def sample(host: Host, node: Node) -> bool:
+    """Update the note, from which the self record takes its word. Return whether it has changed."""
     key = _own_key(node)
     if key is None:
-        return
+        return False
     file = find(host, node)
     found = Note(recipient=key.recipient, path=str(file) if file else None)
-    if _note_about(host, key) != found:
-        with store.locked_node(host) as current:
-            if current.view.recovery_key == key:  # A command may have made a new key.
-                store.save_optional(host, host.paths.key_file_note, found)
+    if _note_about(host, key) == found:
+        return False
+    with store.locked_node(host) as current:
+        if current.view.recovery_key == key:  # A command may have made a new key.
+            store.save_optional(host, host.paths.key_file_note, found)
+    return True
 
 
 def is_noted(host: Host, node: Node) -> bool:

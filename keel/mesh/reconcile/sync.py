@@ -100,7 +100,6 @@ def _sync(
     interface = spec.network.wireguard.interface
     _resume_key_rotation(host, spec)
     _cancel_restored_invites(host, spec)
-    key_file.update(host, store.require(host))
     node = before = _reconcile_local(host, spec)
     address_updates.set_manual(host, interface, manual)
     if self_record.is_capable(host, spec):
@@ -185,8 +184,8 @@ def _cancel_restored_invites(host: Host, spec: Spec) -> None:
 
 
 def _take_samples(host: Host, node: Node) -> bool:
-    """Take both samples, and return whether either has changed a word of the self record."""
-    changes = (slow_disk.sample(host), space.sample(host, node))
+    """Take the samples, and return whether any of them has changed a word of the self record."""
+    changes = (slow_disk.sample(host), space.sample(host, node), key_file.sample(host, node))
     return any(changes)
 
 

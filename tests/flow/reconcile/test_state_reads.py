@@ -66,6 +66,9 @@ TEND = {
     "twice, the newest snapshot must be from this mesh": "snapshot-note cluster.json " * 2,
     "the link to the database, which is checked and renewed, has the attempt": "cluster.json " * 2,
     "a program's command that this pass has begun needs the fast timer": "program-turn.json",
+    "the encrypted copy must still have the signer's files": (
+        "root.pem root.key restored.json grants.jsonl formation.json growth.json recovery-file"
+    ),
 }
 STATUS = {
     "the warnings about the disk and about the quota use the sample": "space-sample.json " * 2,
@@ -80,8 +83,9 @@ LOCAL_ETCD = {
     "the step and the status both need the running quota": "space-sample.json",
     "the step and the status both choose the next quota": "space-sample.json",
     "the status counts the recent elections, and judges a failed delivery": "alerts.json " * 2,
+    "status reports whether this node has the recovery files": "recovery-file " * 2,
     "status reports what the step `updates` recorded": "etcd-package.json",
-    "both the disk's age and status depend on a clone": "self-signed.json",
+    "both the disk counter and status depend on a clone": "self-signed.json",
 }
 UNAPPLIED = {
     "the advice about unapplied edits reads the spec as `keel diff` does": "spec.yaml .spec.json",
@@ -100,6 +104,7 @@ SYNC = {
     "the members' answers may have shown a restore, which cancels the invites": "invite " * 2,
     "the members' answers may have brought host names": "reach.json",
     "the self record announces the new sample of the space": "space-sample.json",
+    "the look for the key's file is compared with the last one": "recovery-key-file.json " * 2,
     "the new samples show whether an outage has begun or ended": "liveness.json",
     "the new quota shows whether the database is nearly full": "space-sample.json",
 }
@@ -128,7 +133,7 @@ def test_an_idle_signer_reads_each_file_once(world, run):
     run(world)
     assert node.paths.signing_key in reads
     repeats = (Counter(reads) - Counter(set(reads))).elements()
-    kinds = {"invites": "invite", "snapshots": "snapshot-note"}
+    kinds = {"invites": "invite", "snapshots": "snapshot-note", "recovery": "recovery-file"}
     again = Counter(kinds.get(path.parent.name, path.name) for path in repeats)
     allowed = Counter(" ".join(READ_AGAIN[run].values()).split())
     assert again - allowed == {}
