@@ -30,7 +30,6 @@ from keel.values.types import RecordHash, SigningKey
 
 QUIET_SECONDS = 300.0
 """Each machine syncs every minute, and reaches the members only about half of the time."""
-"""A machine lists this in `versions` while it may be a copy (keel.mesh.node.own_machine)."""
 
 
 class Signed(StateRecord, frozen=True, kw_only=True):

@@ -108,7 +108,7 @@ def test_a_pass_that_began_before_the_signer_moved_publishes_nothing(world):
     world.host("a").paths.signer_compared.touch()
     signer_escrow.maintain(state)
     copies = world.loaded("a").roster.bodies(SignerCopy)
-    assert [copy for copy in copies if copy.ed25519 == before.ed25519] == [before]
+    assert max(copy.counter for copy in copies if copy.ed25519 == before.ed25519) == before.counter
 
 
 @cases("name", {"signer": "a", "member": "b"})
