@@ -17,7 +17,7 @@ from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name, Nat, names
 from netns.scenario import Report
-from netns.steps import bridges, etcdcluster, keptstate, mesh
+from netns.steps import bridges, etcdcluster, etcdoptions, keptstate, mesh
 from netns.steps.releases import runs_previous, upgrade
 from netns.steps.tunnels import Tunnels
 from netns.steps.writer import Writer
@@ -103,8 +103,7 @@ def boot(lab: Lab, report: Report, event: str, *which: Name) -> None:
 def apply_settings(lab: Lab) -> None:
     """Give each voter's etcd the new release's settings, as docs/upkeep.md describes."""
     for name in VOTERS:
-        applies = partial(succeeds, lab, name, ("keel", "spec", "apply"))
-        lab.wait(applies, PATIENCE_SECONDS, f"{name} to apply its spec")
+        etcdoptions.apply(lab, name)
         matches = partial(succeeds, lab, name, ("keel", "diff"))
         lab.wait(matches, PATIENCE_SECONDS, f"etcd on {name} to run with the new settings")
 

@@ -142,8 +142,11 @@ def options_of_env(env: bytes) -> Etcd:
 
 
 def quota_of_env(env: bytes) -> int | None:
-    """Return the quota in MB, or None if the value is missing or damaged."""
-    text = _value(env, QUOTA)
+    return parse_quota(_value(env, QUOTA))
+
+
+def parse_quota(text: str) -> int | None:
+    """Return the quota in MB, or None if the number of bytes is missing or damaged."""
     return int(text) >> 20 if re.fullmatch("[0-9]{1,19}", text) else None
 
 

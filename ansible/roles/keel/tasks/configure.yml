@@ -111,12 +111,22 @@
     content: "{{ _keel_combined.text }}"
     mode: "0640"
   diff: false
+  register: _keel_spec
 
 # Ansible does not sync a file, so a power cut could leave an empty spec.
 - name: Sync the spec to the disk
   ansible.builtin.command:
     cmd: sync /etc/keel/spec.yaml /etc/keel
   changed_when: false
+
+# The quota falls only when every host has heard that no other host asks for more. A host that is
+# in no mesh yet refuses the command.
+- name: Announce the changed spec
+  ansible.builtin.command:
+    cmd: keel mesh sync
+  when: _keel_spec is changed  # noqa: no-handler
+  changed_when: false
+  failed_when: false
 
 # Unlike `keel diff`, the dry run shows only what `keel spec apply` can change.
 - name: Compare the host with its spec

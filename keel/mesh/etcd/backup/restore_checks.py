@@ -158,8 +158,8 @@ def _require_quota(name: str, database: Database, growth: int) -> None:
         remedy = "run `keel mesh etcd defrag` to release unused space, then retry the restore"
     elif needed_mb <= MAX_QUOTA_MB:
         remedy = (
-            f"set etcd.quota_mb to {min(MAX_QUOTA_MB, needed_mb * 5 // 4)} in every member's spec,"
-            " and run `keel spec apply` on one member at a time. Then retry the restore"
+            f"set etcd.quota_mb to {min(MAX_QUOTA_MB, needed_mb * 5 // 4)} in the spec, and run"
+            " `keel spec apply` on each member, one at a time. Then retry the restore"
         )
     else:
         remedy = "restore the snapshot in a new, empty cluster (see docs/recovery.md)"

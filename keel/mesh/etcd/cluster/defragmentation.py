@@ -175,8 +175,8 @@ def _refuse_still_full(host: Host, databases: Sequence[Database], down: Collecti
             continue
         largest = max(quotas.values())
         remedy = (
-            "delete unused keys, or raise etcd.quota_mb in the spec of every member and run"
-            " `keel spec apply` on one member at a time"
+            "delete unused keys, or raise etcd.quota_mb in the spec and run `keel spec apply` on"
+            " each member, one at a time"
         )
         if db.size < largest << 20:
             remedy = how_to_raise(largest, *(name for name in quotas if quotas[name] < largest))

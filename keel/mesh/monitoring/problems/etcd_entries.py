@@ -86,8 +86,7 @@ ENTRIES: Mapping[Code, Entry] = {
     Code.ETCD_FILLS: warning(
         "etcd's database has reached {detail}. At 100 %, the cluster rejects writes",
         "delete keys that are not needed, then run `keel mesh etcd defrag`. Or raise etcd.quota_mb"
-        " in /etc/keel/spec.yaml on every member, and run `keel spec apply` on one member at a"
-        " time",
+        " in /etc/keel/spec.yaml, and run `keel spec apply` on each member, one at a time",
         delay=timedelta(minutes=75),  # etcd compacts once an hour.
         scope=Scope.MESH,
     ),

@@ -171,6 +171,36 @@ def install_env(world, name, megabytes):
     env.write_text(re.sub(r"ETCD_QUOTA_BACKEND_BYTES=.*\n", line, env.read_text()))
 
 
+@pytest.mark.simulated_hours
+def test_an_old_drop_in_keeps_its_quota_although_no_member_has_announced_it(tmp_path):
+    """0.6 announced no quota, and the members may boot before their first sync."""
+    world = three_voters(tmp_path)
+    for name in "abc":
+        edit_unit(world, name, 2048)
+        world.etcd.processes[name].quota = 2048 * MB
+        install_env(world, name, None)
+    world.etcd.used = 300 * MB
+    for step in (world.off, world.boot):
+        for name in "abc":
+            step(name)
+    world.timers(*"abc", rounds=2)
+    assert quotas(world) == [2048] * 3
+    assert accepts_writes(world)
+
+
+@pytest.mark.simulated_hours
+def test_a_large_file_on_the_leader_causes_no_needless_restart(world):
+    world.etcd.lead("a")
+    apply(world, "abc", "")
+    world.timers(*"abc", rounds=2)
+    world.etcd.used, world.etcd.free["a"] = 100 * MB, 172 * MB
+    before = world.net.nodes["b"].units.state(ETCD_UNIT).invocation_id
+    document(world, "b", "spec apply")
+    world.settle()
+    assert world.net.nodes["b"].units.state(ETCD_UNIT).invocation_id == before
+    assert running(world, "b") == 512
+
+
 def test_a_lower_quota_is_withdrawn_if_the_database_grows_before_the_restart(world):
     world.etcd.used = 100 * MB
     for name in "abc":
