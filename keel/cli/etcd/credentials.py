@@ -20,6 +20,7 @@ from keel.mesh.etcd.credentials import (
 from keel.mesh.etcd.signer import offline
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import lost_records
+from keel.mesh.etcdstate.signer import signer_member
 from keel.mesh.etcdstate.state import State
 from keel.mesh.node import store
 from keel.mesh.reconcile import etcd_client
@@ -152,11 +153,22 @@ def credentials(
         result = credential_commands.revoke(host, node, name)
     if isinstance(result, Waiting):
         pending = f"Not finished yet: {result.text}. keel retries automatically."
-        return answer(pending, name=name, waiting=result.text)
+        notes = () if revoke else _without_signer(state, name, result)
+        return answer(pending, name=name, waiting=result.text, notes=notes)
     if result is None:
         text = f"Revoked the certificates of {name}."
         return answer(text, name=name, revoked=True, notes=_forgotten(state, name))
     return _created(state, result, owner, run)
+
+
+def _without_signer(state: State, name: str, waiting: Waiting) -> tuple[str, ...]:
+    signer = signer_member(state)
+    if not (state.node.view.recovery_key and signer and waiting.waiting_for == signer.display):
+        return ()
+    return (
+        f"hint: {signer.display} is the signer. For a certificate that lasts a week, run `keel mesh"
+        f" etcd credentials {name} --bundle FILE` with the recovery key as FILE",
+    )
 
 
 def _created(
@@ -252,7 +264,7 @@ def _from_bundle(host: Host, name: str, bundle: Path, passphrase: str | None, to
     fingerprint = certs.fingerprint(root)
     paths = _files(to)
     notes = (
-        f"Created a certificate that is valid until {expiry}.",
+        f"Created a certificate that is valid until {expiry}, and cannot be revoked.",
         f"Signed with root g{certs.generation_of(root)} from the signer's files of {exported}.",
         f"The root's fingerprint is {fingerprint}.",
     )

@@ -120,7 +120,8 @@ def _read(reader: Callable[[str], str], text: str) -> str:
 
 
 def _show(host: Host) -> Report:
-    view = signer_view.describe_signer(host, store.require(host))
+    node = store.require(host)
+    view = signer_view.describe_signer(host, node)
     root = f"root certificate number {view.generation} (g{view.generation})"
     lines = [f"The signer is {view.signer}, with {root}."]
     if view.here:
@@ -139,7 +140,12 @@ def _show(host: Host) -> Report:
         lines.append(f"If the signer stays offline, {first}.")
     if view.here and view.exported:
         lines.append(f"The keys were last exported at {codec.time_text(view.exported)}.")
-    return report("keel.signer/1", "\n".join(lines), **fields_of(view))
+    take_over = (
+        "hint: to make this node the signer, run `keel mesh etcd signer replace --from FILE` with"
+        " the recovery key as FILE"
+    )
+    notes = (take_over,) if node.view.recovery_key and not (view.here or view.answers) else ()
+    return report("keel.signer/1", "\n".join(lines), notes=notes, **fields_of(view))
 
 
 def _export(host: Host, file: Path, passphrase: str | None) -> Report:

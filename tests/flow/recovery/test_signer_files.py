@@ -1,5 +1,6 @@
 """Every command that reads the signer's keys takes the recovery key, an export and a directory."""
 
+import re
 import shutil
 
 import pytest
@@ -10,7 +11,7 @@ from keel.mesh.replace import signer_role
 from keel.results.errors import Refused
 from tests.cli.test_passphrase import fifo
 from tests.flow.arranged import given
-from tests.flow.commands import document
+from tests.flow.commands import document, typed
 from tests.flow.etcd.signer.move_and_replace_kit import WORDS, export, rounds, signs_for_all
 from tests.flow.replace.replace_kit import die, disk_of, key, machines, run, three
 from tests.raises import raises
@@ -83,6 +84,15 @@ def test_a_signer_that_was_replaced_during_its_prompt_does_not_take_its_role_bac
 
     with raises(Refused, "signer-newer"):
         signer_role.take(host, world.loaded("a"), open_slowly)
+
+
+@pytest.mark.parametrize("line", ["signer", "credentials shop --owner nobody"])
+def test_the_hint_beside_a_silent_signer_works_with_the_recovery_key(world, line, monkeypatch):
+    monkeypatch.chdir(world.net.nodes["b"].root)
+    die(world, "a")
+    hint = typed(world, "b", f"mesh etcd {line}")[2][-1]
+    (command,) = re.findall("`keel (.*)`", hint)
+    run(world, "b", command.replace("FILE", str(key(world))))
 
 
 def test_the_recovery_key_may_come_through_a_pipe(world):
