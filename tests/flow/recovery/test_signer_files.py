@@ -35,6 +35,7 @@ def exported(world):
 SOURCES = [key, backup, pytest.param(exported, marks=pytest.mark.simulated_hours)]
 
 
+@pytest.mark.simulated_hours
 @pytest.mark.parametrize("source", SOURCES)
 def test_another_member_takes_over_with_the_same_root(world, source):
     roots, path = State(world.host("b")).roots, source(world)
