@@ -176,7 +176,7 @@ def _replace(host: Host, source: Path, passphrase: str | None) -> Report:
     ask = partial(prompt.read_passphrase, host.console, passphrase, twice=False)
     node = store.require(host)
     previous = signer_role.take(host, node, partial(signer_files.open_from, host, source, ask))
-    hints = [] if source.is_dir() else [f"keep {source} outside the mesh, and not on this node"]
+    hints = [f"keep {source} outside the mesh, and not on this node"] if source.is_file() else []
     if previous == node.key:
         return _report_signer("this node", "This node has the root's key again.", *hints)
     name = node.name_of(previous)

@@ -40,6 +40,7 @@ class Opened(Struct, frozen=True, kw_only=True):
     record: SignerCopy | None = None
     """None if the files are from an export or from a directory."""
     is_newest: bool = True
+    keys: Unlocked | None = None  # those that have opened the copy
 
 
 def maintain(state: State) -> StepResult:
@@ -130,7 +131,7 @@ def open_all(state: State, keys: Unlocked) -> Iterator[Opened]:
             content = signer_state.parse(unseal(keys.sealing.private, sealed))
         except (BadSignature, BadValue):
             continue
-        yield Opened(record=record, state=content, is_newest=record == newest(state))
+        yield Opened(record=record, state=content, is_newest=record == newest(state), keys=keys)
 
 
 def open_newest(state: State, keys: Unlocked) -> Opened:

@@ -409,7 +409,8 @@ def _with_files(state: State, found: Survey, order: Order) -> Survey:
     elif found.keys is None or (opened := takeover.find_copy(state, found.keys)) is None:
         return found
     outdated = None if opened.is_newest else opened.record
-    return replace(found, signer_files=opened.state, outdated_copy=outdated)
+    keys = found.keys or opened.keys  # The recovery key in --from also removes the members.
+    return replace(found, signer_files=opened.state, outdated_copy=outdated, keys=keys)
 
 
 def _refuse_too_few(found: Survey) -> None:

@@ -96,6 +96,12 @@ def test_the_hint_beside_a_silent_signer_works_with_the_recovery_key(world, line
     run(world, "b", command.replace("FILE", str(key(world))))
 
 
+def test_the_recovery_key_in_from_needs_no_second_option(world):
+    die(world, "a")
+    run(world, "b", f"mesh replace a --yes --from {key(world)}")
+    assert world.loaded("b").view.named("a") == ()
+
+
 def test_the_recovery_key_may_come_through_a_pipe(world):
     pipe = world.net.nodes["b"].root / "pipe"
     die(world, "a")

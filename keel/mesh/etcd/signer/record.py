@@ -138,7 +138,7 @@ def root_for_takeover(host: Host, node: Node, state: signer_state.SignerState) -
     raise Refused(
         rule_names.SIGNER_STATE,
         f"the signer's files contain no key of a root that {node.name} can sign with. They are"
-        " from another mesh, or from before the root was replaced",
+        " missing, from another mesh, or from before the root was replaced",
         f"name {SIGNER_SOURCES}",
     )
 
