@@ -8,6 +8,7 @@ the last survivor, whose etcd does not start. It takes a snapshot, and resets th
 """
 
 import time
+from functools import partial
 
 from netns.machines.lab import Lab, forget_snapshot
 from netns.machines.process import PATIENCE_SECONDS
@@ -22,6 +23,7 @@ LINK = "20ms,2ms,0%"
 JOINED = True
 
 A, B, C = EVERYONE = names(3)
+TIMERS = ("keel-mesh-sync.timer", "keel-mesh-etcd.timer", "keel-mesh-etcd-fast.timer")
 KEYS = {f"kept/{number}": "acknowledged" for number in range(15)}
 
 
@@ -78,15 +80,28 @@ def beside_stopped_etcd(lab: Lab, report: Report, snapshot: str) -> None:
         lab.put_back(name, snapshot)
     lab.start(B, C)
     fence.expect_no_quorum(lab, report, (B, C))
-    lab.exec(B, ["systemctl", "stop", "keel-channel.socket", "keel-channel.service"])
-    lab.exec(B, ["systemctl", "restart", "nftables"])
-    lab.wait(lambda: fence.is_raised(lab, B), PATIENCE_SECONDS, "the fence to return")
-    lab.exec(B, ["systemctl", "restart", "keel-channel.socket", "keel-channel.service"])
+    without_tables(lab, report)
     fence.expect_no_quorum(lab, report, (B, C))
     status = " ".join(lab.exec(B, ["keel", "mesh", "status"], check=False).stdout.split())
     report.expect("lacks writes of a" in status, f"the status on b names the witness: {status}")
     fence.release_etcd(lab, A)
     fence.expect_keys(lab, report, "newest/", keys)
+
+
+def without_tables(lab: Lab, report: Report) -> None:
+    """Nothing restores the tables of b and c for longer than an election takes."""
+    restorers = ["keel-channel.socket", "keel-channel.service", *TIMERS]
+    for name in (B, C):
+        lab.exec(name, ["systemctl", "stop", *restorers])
+    for name in (B, C):
+        lab.exec(name, ["nft", "flush", "ruleset"])
+    is_written = etcdcluster.put(lab, B, "early", "1")
+    is_bare = not any(fence.is_raised(lab, name) for name in (B, C))
+    report.expect(is_bare and not is_written, "b and c are no quorum without their tables either")
+    for name in (B, C):
+        lab.exec(name, ["systemctl", "restart", "nftables"])
+        lab.wait(partial(fence.is_raised, lab, name), PATIENCE_SECONDS, "the table to return")
+        lab.exec(name, ["systemctl", "restart", *restorers])
 
 
 def beside_broken_channel(lab: Lab, report: Report) -> None:

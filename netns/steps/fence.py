@@ -27,6 +27,10 @@ def is_raised(lab: Lab, name: Name) -> bool:
     return "keel-fence" in lab.exec(name, ["nft", "list", "tables"]).stdout
 
 
+def has_rules(lab: Lab, name: Name) -> bool:
+    return "prohibit" in lab.exec(name, ["ip", "-6", "rule"]).stdout
+
+
 def expect_no_quorum(lab: Lab, report: Report, names: Sequence[Name]) -> None:
     """The write waits for 15 s, which is longer than an election."""
 
@@ -48,7 +52,7 @@ def expect_keys(lab: Lab, report: Report, prefix: str, keys: Mapping[str, str]) 
         found = etcdcluster.get_all(lab, name, prefix)
         report.expect(found == keys, f"{name} has all {len(keys)} keys of {prefix}")
     lab.wait(
-        lambda: not any(is_raised(lab, name) for name in everyone),
+        lambda: not any(is_raised(lab, name) or has_rules(lab, name) for name in everyone),
         PATIENCE_SECONDS,
         "every fence to go",
     )

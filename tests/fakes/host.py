@@ -107,6 +107,8 @@ class FakeNode:
         self.proc.answers["nft",] = self._load_rules
         self.fence: frozenset[IPv6Address] | None = None
         """The only addresses with which etcd's peer port exchanges packets, if it is limited."""
+        self.proc.answers["ip", "-6", "-batch"] = self._load_routing_rules
+        self.prohibited: frozenset[IPv6Address] = frozenset()
         self.overlay = NodeOverlay(self)
         self.open_snapshot: OpenSnapshot = _no_snapshot
         self.open_member: OpenMember = _no_snapshot
@@ -150,6 +152,10 @@ class FakeNode:
         if text.startswith(peer_fence.DELETE_TABLE):
             listed = re.search(r"ip6 saddr \{ (.*) \} accept", text)
             self.fence = frozenset(map(IPv6Address, listed[1].split(", "))) if listed else None
+        return b""
+
+    def _load_routing_rules(self, call: Call) -> bytes:
+        self.prohibited = frozenset(map(IPv6Address, re.findall(r" to (\S+)", call.stdin.decode())))
         return b""
 
     def _ping_worker(self) -> None:
@@ -211,7 +217,7 @@ class FakeNode:
         self.alive = False
         self.units.power_off()
         self.wireguard.devices.clear()
-        self.fence = None
+        self.fence, self.prohibited = None, frozenset()
         shutil.rmtree(self.root / VOLATILE, ignore_errors=True)
 
     def power_on(self) -> None:

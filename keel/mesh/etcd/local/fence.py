@@ -53,7 +53,7 @@ def suspend(host: Host) -> None:
     if (fence := load(host)) and fence.inside:
         with peer_fence.locked(host):
             if not host.units.state(ETCD_UNIT).main_pid:
-                peer_fence.delete_table(host)
+                peer_fence.unload(host)
 
 
 def before_start(host: Host, data: DataProgress | None, logs: Mapping[SigningKey, Log]) -> None:
@@ -139,10 +139,10 @@ def _update(host: Host, fence: Fence, logs: Mapping[SigningKey, Log]) -> None:
     keys = fence_policy.inside(fence.own, known)
     inside = None
     if keys is None:
-        peer_fence.delete_table(host)
+        peer_fence.unload(host)
     else:
         inside = (node.address, *(others[key] for key in sorted(keys & others.keys())))
-        peer_fence.load(host, node.prefix, inside)
+        peer_fence.load(host, node, inside)
     if inside and inside != fence.inside:
         names = join_names(map(node.name_of, fence_policy.missing(fence.own, known)))
         host.console.say(f"etcd talks only to the members that have the newer writes of {names}.")

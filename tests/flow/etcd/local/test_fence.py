@@ -237,6 +237,15 @@ def test_the_fence_returns_after_a_reload_of_the_firewall(gone_back):
     assert inside(gone_back, "b") == "a"
 
 
+def test_restored_voters_are_no_quorum_while_their_firewalls_reload(gone_back):
+    boot_both(gone_back)
+    gone_back.net.nodes["a"].power_off()
+    for name in "bc":
+        gone_back.net.nodes[name].fence = None
+    gone_back.net.clock.sleep(30)
+    assert serving(gone_back) == ""
+
+
 def test_a_full_run_directory_keeps_neither_the_fence_nor_etcd_down(gone_back):
     gone_back.net.nodes["c"].units.disable(UNIT)
     boot_both(gone_back)
