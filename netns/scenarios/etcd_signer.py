@@ -49,12 +49,10 @@ def run(lab: Lab, report: Report) -> None:
     etcdcluster.wait_for_voters(lab, EVERYONE)
     report.note("the new signer has replaced c in the cluster")
     move_back(lab, report)
-    lab.exec(C, [*PROVIDE[:-2], "--revoke"])
     etcdcluster.expect_one_cluster(lab, report, EVERYONE, "moved")
     replacing.bring_key(lab, B, replacing.create_key(lab, A, report.note))
     take_over(lab, report, [replacing.KEY_FILE])
     move_back(lab, report)
-    lab.exec(C, [*PROVIDE[:-2], "--revoke"])
     gone_with_its_keys(lab, report)
 
 
@@ -79,6 +77,9 @@ def move_back(lab: Lab, report: Report) -> None:
         lab.wait(
             partial(signs, lab, name, A), PATIENCE_SECONDS, f"{name} to accept a as the signer"
         )
+    lab.exec(C, [*PROVIDE[:-2], "--revoke"])
+    # A new signer postpones the revocation until it has caught up.
+    lab.wait(partial(is_revoked, lab), PATIENCE_SECONDS, "a to revoke the certificate of c")
 
 
 def gone_with_its_keys(lab: Lab, report: Report) -> None:
@@ -119,6 +120,11 @@ def signs(lab: Lab, name: Name, whom: Name) -> bool:
 def provided(lab: Lab, name: Name) -> bool:
     output = lab.exec(name, [*PROVIDE, "--json"]).stdout
     return "certificate" in json.loads(output)
+
+
+def is_revoked(lab: Lab) -> bool:
+    """The signer lists only the certificates that are valid."""
+    return not json.loads(lab.exec(A, [*PROVIDE[:-2], "--json"]).stdout)["credentials"]
 
 
 def warned(lab: Lab) -> bool:
