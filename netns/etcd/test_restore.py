@@ -19,6 +19,7 @@ from keel.mesh.etcd.backup.salvage import REVISION_BUMP
 from keel.mesh.etcd_errors import Cause, cause_of
 from keel.mesh.etcd_ids import member_name, peer_url
 from keel.mesh.etcdclient import GatewayClient
+from keel.mesh.etcdconf import QUOTA_DEFAULT_BYTES
 from keel.places.paths import Paths
 from keel.ports.etcd import KeyValue
 from keel.ports.snapshots import SnapshotContent
@@ -228,7 +229,7 @@ def test_a_rehearsed_write_has_the_limits_of_a_real_write_and_changes_nothing(
     with pytest.raises(EtcdError) as error:
         etcd.write_keys([KeyValue(key=b"k", lease=7)], ())
     assert cause_of(error.value) is Cause.NO_LEASE
-    assert (etcd.count_keys(), etcd.quota()) == (before, 2 << 30)
+    assert (etcd.count_keys(), etcd.quota()) == (before, QUOTA_DEFAULT_BYTES)
 
 
 @pytest.mark.parametrize(
