@@ -19,7 +19,7 @@ import tests.conftest  # noqa: F401  # Puts the nodes' disks in memory.
 from keel.mesh.etcd.backup import held_data
 from keel.mesh.etcd.cluster import divergence, divergence_policy as policy, replacement_checks
 from keel.mesh.etcd.cluster.divergence_policy import Agreement
-from keel.mesh.etcd.local import data_hash, database_link, fence_policy, fork_check
+from keel.mesh.etcd.local import data_hash, database_link, fence_policy, fork_check, start_guard
 from keel.mesh.etcd.local.leader_watch import LeaderWatch
 from keel.results.outcome import nothing
 from tests.simulation import play, speed
@@ -73,6 +73,12 @@ _NONE, _SKIP = returns(None), returns(nothing(divergence.NOT_DUE))
 _OF = "diverged-member-"
 STUBS = {
     "fence": Stub(fence_policy, "inside", _NONE, "two-voters-go-back-to-a-smaller-cluster"),
+    "only-voter": Stub(
+        start_guard,
+        "_is_only_voter",
+        returns(False),
+        "one-of-two-voters-goes-back-to-a-cluster-of-one",
+    ),
     # What keeps the data
     "snapshot-without-leader": Stub(held_data, "take", _NONE, f"{_OF}applies-later-writes"),
     "watch-of-the-leader": Stub(LeaderWatch, "check", _NONE, f"{_OF}has-no-time-for-a-timer"),

@@ -94,11 +94,13 @@ class Marker(StateRecord, frozen=True, kw_only=True):
 
     etcd may use the data only if `formation` and `attempt` equal those of the `Cluster`. A lower
     `data_age` than that of the `Cluster` shows that the data was restored from a backup.
+    `is_restored` stands for another proof of that.
     """
 
     formation: FormationId
     attempt: int
     data_age: int | None = None
+    is_restored: bool | None = None
 
 
 class Lived(StateRecord, frozen=True, kw_only=True):

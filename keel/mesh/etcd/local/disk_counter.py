@@ -18,13 +18,15 @@ Invariants:
 * A remembered count is accepted only from a self record that this node has signed.
 * (A1) A member that abandons its data, in a replacement or a reset, raises its count above every
   earlier count.
-* `is_restored` is the only comparison. The proof stays in this node's roster, so the answer does
-  not depend on which members respond.
+* `is_restored` is the only comparison. The proof stays in this node's roster or in the marker, so
+  the answer does not depend on which members respond.
 * (A2) The marker gets a count before cluster.json does, and is read after cluster.json. So neither
   a crash nor a concurrent count makes current data look restored.
 """
 
 from __future__ import annotations
+
+from contextlib import suppress
 
 from keel.mesh.etcd.local import in_use, status as local_status, work
 from keel.mesh.etcdstate import Stage, files, lost_records, matches
@@ -33,6 +35,7 @@ from keel.mesh.node import catch_up, clone_watch, own_machine, self_record, stor
 from keel.mesh.node.store import Node
 from keel.ports import Host
 from keel.ports.etcd import EtcdStatus
+from keel.results.errors import DiskTrouble
 from keel.results.outcome import StepResult, done, nothing
 from keel.values.record_types import replace
 from keel.values.types import LOCALHOST
@@ -61,9 +64,18 @@ def _has_old_data(host: Host) -> bool:
     """The data may also be from before a replacement or a reset. An old marker has no count."""
     cluster = files.load_cluster(host)  # The marker must be read after cluster.json (A2).
     marker = files.load_marker(host)
+    if marker and marker.is_restored and matches(marker, cluster):
+        return True
     if marker is None or cluster.stage is not Stage.FORMED:
         return False  # Other rules refuse such data, or move it aside.
     return (marker.attempt, marker.data_age or 0) < (cluster.attempt, cluster.data_age or 0)
+
+
+def note_old_data(host: Host) -> None:
+    """Keep another proof of a restore. It is in the marker, and so goes with the data."""
+    if marker := files.load_marker(host):
+        with suppress(DiskTrouble):  # The caller finds the proof again.
+            host.save(host.paths.etcd_marker, replace(marker, is_restored=True))
 
 
 def count_disk_counter(state: State) -> StepResult:

@@ -56,19 +56,22 @@ def suspend(host: Host) -> None:
                 peer_fence.unload(host)
 
 
-def before_start(host: Host, data: DataProgress | None, logs: Mapping[SigningKey, Log]) -> None:
-    """Replace the fence of the previous start. `logs` are those of the responding members."""
+def before_start(host: Host, data: DataProgress | None, logs: Mapping[SigningKey, Log]) -> bool:
+    """Replace the fence of the previous start, and return whether this start has a fence.
+
+    `logs` are those of the responding members.
+    """
     with peer_fence.locked(host):
         if data is None:
             peer_fence.remove(host)
-            return
+            return False
         own = log_reports.as_log(log_reports.as_report(data))
         fence = Fence(
             start=host.nonce(), cluster_id=data.cluster_id, member_id=data.member_id, own=own
         )
         if (previous := load(host)) and previous.member_id == data.member_id:
             fence = replace(fence, known=Known(committed=previous.known.committed))
-        _update(host, fence, logs)
+        return _update(host, fence, logs)
 
 
 def refresh(host: Host) -> None:
@@ -132,7 +135,7 @@ def awaits_leader(host: Host) -> bool:
     return False
 
 
-def _update(host: Host, fence: Fence, logs: Mapping[SigningKey, Log]) -> None:
+def _update(host: Host, fence: Fence, logs: Mapping[SigningKey, Log]) -> bool:
     node = store.require(host)
     others = {member.key: member.address for member in store.others(node)}
     known = fence_policy.learn(fence.known, logs, others)
@@ -150,3 +153,4 @@ def _update(host: Host, fence: Fence, logs: Mapping[SigningKey, Log]) -> None:
         host.save(host.paths.fence, replace(fence, known=known, inside=inside))
     except DiskTrouble:
         store.save_optional(host, host.paths.fence, b"")  # This needs no space.
+    return inside is not None

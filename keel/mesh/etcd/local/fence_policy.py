@@ -8,7 +8,8 @@ whose disk that is. So one rule holds for every voter, from its start until its 
 
 Such a voter can neither win an election nor elect a member that lacks the entry. Every rightful
 leader has the entry, so an intact majority always serves. keel.mesh.etcd.local.fence applies the
-rule, and tests/etcd/local/test_fence_search.py searches its states.
+rule, and tests/etcd/local/test_fence_search.py searches its states. A voter whose own list has no
+other voter needs no message to win, so keel.mesh.etcd.local.start_guard refuses its start instead.
 
 Invariants:
 * The rule counts no voters and compares no times.

@@ -127,16 +127,20 @@ def judge_start(view: StartView, now: datetime) -> Allowed:
     if (wait := view.clone_check) is not None:
         raise Refused(rule_names.START_CLONE_CHECK, f"cannot start etcd: {wait.why}", wait.remedy)
     if view.restored:
-        raise Refused(
-            "start-restored",
-            "cannot start etcd: this disk was restored or copied. keel knows of a later state of"
-            " the disk",
-            RESTORED,
-        )
+        raise restored_refusal()
     is_marked = matches(view.marker, view.cluster)
     if view.data is DataState.PRESENT or (view.data is DataState.NO_LOG and not is_marked):
         return _start_with_data(view)
     return _start_without_data(view)
+
+
+def restored_refusal() -> Refused:
+    return Refused(
+        "start-restored",
+        "cannot start etcd: this disk was restored or copied. keel knows of a later state of"
+        " the disk",
+        RESTORED,
+    )
 
 
 def _start_with_data(view: StartView) -> Allowed:

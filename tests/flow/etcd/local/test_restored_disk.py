@@ -203,6 +203,7 @@ def test_a_reset_ends_the_restore_whenever_the_proof_arrives(three, knows):
         three.boot(name)
     three.timers(*"abc", rounds=2)
     assert "restored" not in codes(three, "a")
+    three.etcd.write_logs()
     three.net.nodes["a"].units.restart(UNIT)
     assert "a" in three.etcd.processes
 
