@@ -125,3 +125,10 @@ def refuse_wrong_clock(host: Host) -> None:
     verdict = judge_clock(host)
     if verdict.off:
         raise Refused("clock-off", verdict.why, f"{verdict.remedy}. Then retry")
+
+
+def refuse_unconfirmed_clock(host: Host) -> None:
+    """Call this before a change after which the certificates must be renewed at once."""
+    why, remedy = explain_clock(host)
+    if why:
+        raise Refused("clock-off", why, f"{remedy}. Then retry")

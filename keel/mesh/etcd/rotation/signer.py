@@ -11,6 +11,7 @@ Invariants:
   offline is awaited until it is removed.
 * (O3) `rotate-ca` drops the old root only when no member and no program needs that root.
   `replace-ca-now` drops the old root at once.
+* `replace-ca-now` ends every certificate, so it needs a clock by which the tend will renew them.
 * A signer never uses the number of one of its roots again, not even after a rollback.
 * A rollback revokes all certificates of the new root before the record stops naming that root.
 * `replace-ca-now` signs a CRL with the new root before it writes the record. The old CRL can only
@@ -43,7 +44,7 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import commands
 from keel.mesh.membership.members import Member, list_names
 from keel.mesh.membership.records import ROTATION, Direction, SigningRecord
-from keel.mesh.node import store, units
+from keel.mesh.node import clock_check, store, units
 from keel.mesh.node.store import Node
 from keel.mesh.wireguard import commit_confirm
 from keel.ports import Host
@@ -242,6 +243,7 @@ def replace_now(
     Returns the certificates that the operator must create again.
     """
     require_ready(State(host, node))
+    clock_check.refuse_unconfirmed_clock(host)
     record = files.load_signing_record(host)
     resumes = record is not None and _was_just_replaced(host, node, record)
     names = list_names(peer for peer in node.view.members if peer.capable)
