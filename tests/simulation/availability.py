@@ -41,7 +41,15 @@ def _is_intact(site, machine):
     state, process = State(fake.host), site.world.etcd.processes.get(machine)
     is_ended = state.cluster.stage is not Stage.FORMED or reset_record.has_ended(state)
     is_stopped = fake.units.unit(ETCD_UNIT).masked or fake.paths.etcd_reset.exists()
-    return not (is_ended or is_stopped or (process and process.is_held))
+    is_held = process and process.is_held
+    return not (is_ended or is_stopped or is_held or _lacks_signer(site, machine, state))
+
+
+def _lacks_signer(site, machine, state):
+    """`replace-ca-now` has ended the voter's certificate, and only the signer can give another."""
+    issuer = state.intermediate and state.intermediate[1].certificate.issuer
+    is_trusted = issuer in [root.subject for root in state.roots]
+    return not (is_trusted or any(site.reaches(machine, signer) for signer in site.signers()))
 
 
 def _are_connected(site, one, other):
