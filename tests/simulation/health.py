@@ -86,6 +86,8 @@ def _unreported(machine, status):
 def _disagreements(site):
     """Check the machines themselves, in case every status is wrong."""
     machines = site.in_mesh()
+    if not machines:
+        raise Fault("the last member has left the mesh")
     keys = {site.node_of(machine).key for machine in machines}
     for machine in machines:
         if {member.key for member in site.node_of(machine).view.members} != keys:

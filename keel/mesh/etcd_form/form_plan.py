@@ -313,6 +313,8 @@ def _check_roots(view: FormView, answers: list[tuple[Peer, ProbeAnswer]]) -> Non
         others.append("this node")
     names = ", ".join(others)
     if others and view.lost:
+        if not view.peers:  # No member could invite this node again.
+            raise view.lost
         raise Refused(
             "form-root-lost",
             f"cannot form the cluster: the etcd root of a removed signer is trusted on {names}",

@@ -121,6 +121,8 @@ def not_signing(state: State) -> Refused:
     """Return the refusal of a node that cannot sign. Another member may receive this text."""
     name = state.node.name
     member = signer.signer_member(state)
+    if refusal := signer.lost_refusal(state):
+        return Refused(rule_names.NOT_THE_SIGNER, refusal.summary(), refusal.advice)
     if member is None:
         remedy = (
             "run `keel mesh etcd signer` to find the signer, and run this command there. If the"
