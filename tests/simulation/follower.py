@@ -247,7 +247,7 @@ class Follower:
         if result.rule == "join-claimed" and is_repeated:  # The other machine will not finish.
             cancellations = (advice for advice in hint if "--cancel" in advice.line)
             hint = [replace(advice, places=(Place.EVERY_OTHER,)) for advice in cancellations]
-        elif result.rule != "inviter-removed":
+        elif result.rule not in ("inviter-removed", "machine-unchecked"):
             hint = [advice for advice in hint if advice.line.startswith("mesh leave")]
         self.follow(machine, hint)
 
