@@ -307,7 +307,11 @@ def _steps(state: State, spec: Spec, result: Replaced, joined: Collection[str]) 
         token = "the token" if len(awaited) == 1 else "each machine's token"
         names = join_names(awaited)
         yield f"run `keel mesh join` on the new {names} before {expires}, with {token}"
-    if (new := join_names({*awaited, *joined})) and sharing.offer_of(spec).values:
+    new = join_names({*awaited, *joined})
+    if new and state.host.files.names(state.host.paths.service_copies):
+        copy = f"keel spec copy {state.node.name}"
+        yield f"install the services' programs on the new {new}, then run `{copy}` there"
+    elif new and sharing.offer_of(spec).values:
         yield f"run `keel spec copy {state.node.name}` on the new {new}"
     yield from _erase_disks(state, result.found)
     for one in result.next_commands:

@@ -31,6 +31,9 @@ def copy(host: Host, *, member: str, yes: bool, as_json: bool, exact: bool = Fal
     network.ipv4_range and the section etcd. The command shows the changes, and asks for
     confirmation on a terminal. It keeps the comments in /etc/keel/spec.yaml.
 
+    The command also adds the services of that member and of removed members, if their units are
+    installed here. It never changes or removes a service.
+
     Without --exact, the command removes no entry and no value. Use --exact after you have corrected
     or removed a URL on the other member.
 

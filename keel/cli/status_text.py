@@ -27,6 +27,7 @@ from keel.text import wrapping
 
 COLUMNS = 80
 HEADERS = ("NAME", "STATE", "PATH", "RTT", "ETCD", "ROLE")
+SERVICE_HEADERS = ("SERVICE", "HEALTHY", "PORT", "ON")
 GAP = "  "
 EMPTY = "-"
 
@@ -52,7 +53,9 @@ def status_lines(found: Status, *, long: bool = False) -> list[Line]:
     verdict = found.verdict
     health = Span(health_text(verdict), _HEALTH_COLORS[verdict.tone])
     # A removed node cannot see the members, so its table would show them all as down.
-    paragraphs = [] if verdict.removed else [_table(found.overview), _plain(_notes(found))]
+    paragraphs = (
+        [] if verdict.removed else [_table(found.overview), _services(found), _plain(_notes(found))]
+    )
     if long:
         paragraphs += [_plain(text.split("\n")) for text in status_details.paragraphs(found)]
     paragraphs += [
@@ -92,6 +95,19 @@ def _table(members: Sequence[OverviewRow]) -> list[Line]:
         else:
             lines.append(_aligned([name, *cells], [name_width, *widths]))
     return lines
+
+
+def _services(found: Status) -> list[Line]:
+    rows = [
+        (
+            service.name,
+            f"{service.healthy} of {service.declared}",
+            ",".join(sorted({str(one.port) for one in service.instances})),
+            ", ".join(one.member for one in service.instances if one.healthy) or EMPTY,
+        )
+        for service in found.services
+    ]
+    return _plain(render.table(SERVICE_HEADERS, rows).split("\n")) if rows else []
 
 
 def _widths(rows: Sequence[Sequence[Span]]) -> list[int]:

@@ -17,6 +17,7 @@ RESOLVE_UNIT = "keel-mesh-resolve.service"
 BACKUP_UNIT = "keel-mesh-backup.service"
 ETCD_PROXY_SOCKET = "keel-etcd-proxy.socket"
 ETCD_PROXY_UNIT = "keel-etcd-proxy.service"
+REGISTRAR_UNIT = "keel-registrar.service"
 ETCD_UNIT = "etcd.service"  # Debian's unit, with a drop-in from keel
 
 TIMERS = (SYNC_TIMER, TEND_TIMER)
@@ -25,3 +26,8 @@ ENABLED_UNITS = (MESH_UNIT, CHANNEL_SOCKET, *TIMERS)
 PASSES = (SYNC_UNIT, TEND_UNIT, FAST_UNIT)  # the services that timers start
 PULLED_IN = (CHANNEL_UNIT, PASSES_SOCKET, PASSES_UNIT)
 """The units that the channel's socket starts. They are never enabled."""
+
+
+def companion_of(unit: str) -> str:
+    """Return the unit that lists a declared service (keel.mesh.services.own_instances)."""
+    return f"keel-listed@{unit}"

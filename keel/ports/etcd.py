@@ -200,6 +200,9 @@ class EtcdApi(Protocol):
 
     def grant_lease(self, lease: int, seconds: int) -> None: ...
 
+    def renew_lease(self, lease: int, *, timeout_seconds: float) -> frozenset[bytes] | None:
+        """Restart the lease's TTL, and return its keys. None if the lease does not exist."""
+
     def had_leader(self, *, timeout_seconds: float = ...) -> bool:
         """Whether this etcd has ever seen a leader."""
 

@@ -28,6 +28,7 @@ class UnitState(Struct, frozen=True, kw_only=True):
     stale: bool = False  # the unit needs a daemon-reload
     runs: UnitRuns = UnitRuns()
     comes_up: bool = False  # a start is queued or running, and is not a retry after a failure
+    has_job: bool = False  # a start, a stop or a restart is queued or running
     is_overdue: bool = False  # a start has outlasted JobRunningTimeoutSec=, and continues
     restarts: int = 0  # the automatic restarts since the last requested start
     memory_max_bytes: int | None = None

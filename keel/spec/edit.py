@@ -22,8 +22,9 @@ from keel.spec.model import Overlay
 from keel.spec.parse import parse_spec
 from keel.text.text_input import decode_text
 
-Value = int | str | list[str]
-"""A string is a keyword, and is written without quotes. The entries of a list get quotes."""
+Value = int | str | list[str] | dict[str, Any]
+"""A string is a keyword, and is written without quotes. The entries of a list get quotes.
+A mapping is written as JSON."""
 Entry = dict[str, str]
 """An entry of a list, with its `type`. The other values may be secret."""
 
@@ -106,7 +107,7 @@ def _splice(text: str, keys: Sequence[str], value: Any, edit_list: _ListEditor) 
         return edit_list(text, node, value)
     if parent_key and node and not isinstance(node, MappingNode):
         return _replace_value(text, parent_key, node, _render(keys, value))
-    entry = f"{keys[0]}: {_render(keys[1:], value)}"
+    entry = f"{_render_key(keys[0])}: {_render(keys[1:], value)}"
     if isinstance(node, MappingNode) and node.flow_style:
         at = node.start_mark.index + 1
         return f"{text[:at]}{entry}{', ' if node.value else ''}{text[at:]}"
@@ -148,8 +149,15 @@ def _item(holder: Any, step: str | int) -> tuple[Node, Node]:
 def _render(keys: Sequence[str], value: Any) -> str:
     """Return the value on one line, inside a mapping for each key."""
     if keys:
-        return f"{{{keys[0]}: {_render(keys[1:], value)}}}"
+        return f"{{{_render_key(keys[0])}: {_render(keys[1:], value)}}}"
+    if isinstance(value, dict):
+        return json.dumps(value, ensure_ascii=False)
     return f"[{', '.join(map(_render_entry, value))}]" if isinstance(value, list) else str(value)
+
+
+def _render_key(key: str) -> str:
+    """A service may have a name such as 404, which YAML would read as a number."""
+    return key if yaml_text.load(key.encode()) == key else json.dumps(key)
 
 
 def _render_block(keys: Sequence[str], entries: Sequence[Entry]) -> list[str]:

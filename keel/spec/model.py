@@ -1,5 +1,6 @@
 """/etc/keel/spec.yaml as typed values with defaults. docs/spec.md explains each key."""
 
+from collections.abc import Mapping
 from enum import StrEnum
 from ipaddress import IPv4Network
 from typing import Literal
@@ -15,6 +16,9 @@ MAX_MTU = 1420
 """Ethernet's 1500 bytes, minus the 80 bytes that WireGuard adds over IPv6."""
 MAX_ENDPOINTS = 8
 MAX_BRIDGES = 64
+MAX_SERVICES = 64  # of one member; their names must fit in its self record
+MAX_SERVICE_KEYS = 32
+MAX_PROGRAMS = 8  # with etcd's credentials, on one member
 DEFAULT_QUOTA_MB = 256
 MIN_QUOTA_MB = 64  # a smaller database would be full almost at once
 MAX_QUOTA_MB = 8192  # the largest size that etcd's documentation recommends
@@ -147,6 +151,14 @@ class Etcd(Struct, frozen=True, kw_only=True):
         return value if name in self.stated_defaults or value != getattr(Etcd(), name) else None
 
 
+class Service(_Redacted, frozen=True, kw_only=True):
+    unit: str
+    port: int
+    check: str | None = None  # the path of an HTTP request; None: the port accepts a connection
+    keys: Mapping[str, str] = {}  # further keys in etcd, while the instance is healthy
+    credentials_for: str | None = None  # the user who gets etcd's credentials
+
+
 class Spec(Struct, frozen=True, kw_only=True):
     """The whole spec. An empty file gives `Spec()`."""
 
@@ -157,6 +169,7 @@ class Spec(Struct, frozen=True, kw_only=True):
     monitor: Monitor = Monitor()
     backup: Backup = Backup()
     etcd: Etcd = Etcd()
+    services: Mapping[NodeName, Service] = {}
     unread: str = ""
     """The error in the file, if keel had to rebuild this spec from the node's state."""
 

@@ -17,7 +17,7 @@ from msgspec import Struct
 
 from keel.formats import codec
 from keel.results.errors import SpecError
-from keel.spec import model
+from keel.spec import model, service_values
 from keel.spec.host_names import is_host_name, parse_host_name
 from keel.spec.model import MAX_KEEP
 from keel.spec.recipient import parse_recipient
@@ -357,6 +357,51 @@ def _mail_address(value: object, path: str) -> str:
     return text
 
 
+def _services(value: object, path: str) -> dict[NodeName, model.Service]:
+    if not isinstance(value, Mapping):
+        raise SpecError(path, "expected a mapping of names to services, as in {shop: {port: 80}}")
+    if len(value) > model.MAX_SERVICES:
+        raise SpecError(path, f"expected at most {model.MAX_SERVICES} services on one member")
+    services = {}
+    for text, item in value.items():
+        name: NodeName = _parse(parse_name, text, path)
+        services[name] = _service(name, item, f"{path}.{name}")
+    if sum(bool(one.credentials_for) for one in services.values()) > model.MAX_PROGRAMS:
+        raise SpecError(path, f"at most {model.MAX_PROGRAMS} services can have credentials_for")
+    return services
+
+
+def _service(name: NodeName, value: object, path: str) -> model.Service:
+    given = _mapping({} if value is None else value, path, tuple(_SERVICE_READERS))
+    stated = {"unit": name} | {key: item for key, item in given.items() if item is not None}
+    if "port" not in stated:
+        raise SpecError(f"{path}.port", "this key is missing")
+    values = {key: _SERVICE_READERS[key](item, f"{path}.{key}") for key, item in stated.items()}
+    return model.Service(**values)
+
+
+def _service_keys(value: object, path: str) -> dict[str, str]:
+    if not isinstance(value, Mapping):
+        raise SpecError(path, "expected a mapping of etcd's keys to their values")
+    if len(value) > model.MAX_SERVICE_KEYS:
+        raise SpecError(path, f"expected at most {model.MAX_SERVICE_KEYS} keys")
+    keys = {_parse(service_values.parse_key, key, path): item for key, item in value.items()}
+    return {key: _text(item, f"{path}.{key}") for key, item in keys.items()}
+
+
+def _user(value: object, path: str) -> str:
+    """A container's user has only a number."""
+    text = str(value) if type(value) is int and 0 <= value < 2**32 else value
+    return str(_parse(service_values.parse_user, text, path))
+
+
+_SERVICE_READERS: Mapping[str, Reader] = {
+    "unit": partial(_parse, service_values.parse_unit),
+    "port": partial(_number, 1, 65535),
+    "check": partial(_parse, service_values.parse_path),
+    "keys": _service_keys,
+    "credentials_for": _user,
+}
 _channel = partial(
     _tagged,
     webhook=(model.WebhookChannel, "url", _url),
@@ -393,5 +438,6 @@ READERS: Mapping[str, Reader] = {
     "etcd.quota_mb": partial(_number, model.MIN_QUOTA_MB, model.MAX_QUOTA_MB),
     "etcd.election_ms": partial(_number, model.MIN_ELECTION_MS, model.DEFAULT_ELECTION_MS),
     "etcd.ipv4_loopback": _switch,
+    "services": _services,
 }
 """The reader of each key."""

@@ -10,6 +10,8 @@ Invariants:
   removes no entry that it would not copy, and nothing of a setting that it could not read.
 * (S4) No text of this module has more of a URL than a webhook's host, or Apprise's scheme. Entries
   that look alike are told apart by their places, because even a hash could betray a short URL.
+* (S5) Each member has its own services. So a service is only added, never changed or removed, and
+  it brings no `credentials_for`, with which root would restart a unit and give a user a key.
 """
 
 import re
@@ -30,11 +32,13 @@ from keel.spec.model import (
     CommandTarget,
     DirectoryCopy,
     MailChannel,
+    Service,
     SnapshotCopy,
     Spec,
     WebhookChannel,
 )
 from keel.spec.parse import READERS
+from keel.values.record_types import replace
 
 KEEP = "backup.keep"
 RECIPIENT = "backup.recipient"
@@ -42,6 +46,7 @@ IPV4_RANGE = "network.ipv4_range"
 QUOTA = "etcd.quota_mb"
 ELECTION = "etcd.election_ms"
 IPV4_LOOPBACK = "etcd.ipv4_loopback"
+SERVICES = "services"
 SHARED = (
     "monitor.channels",
     "backup.copies",
@@ -115,6 +120,8 @@ def offer_of(spec: Spec) -> Offer:
         if value != _value_in(Spec(), setting):
             is_list = isinstance(value, tuple)
             values[setting] = codec.to_json([*map(_without_arguments, value)] if is_list else value)
+    if spec.services:
+        values[SERVICES] = codec.to_json(spec.services)
     return Offer(values=values, has_heartbeat=spec.monitor.heartbeat is not None)
 
 
@@ -167,6 +174,10 @@ def compare(
             changes.append(change)
         else:
             kept.append(remark)
+    for name, service in sorted(offered.get(SERVICES, {}).items()):
+        if name not in own.services:
+            changes.append(_new_service(name, service))
+            left_out += _credentials_of(name, service)
     if offer.has_heartbeat and own.monitor.heartbeat is None:
         left_out.append(Remark("monitor.heartbeat", "each member needs a URL of its own"))
     return Comparison(
@@ -175,6 +186,18 @@ def compare(
         kept=tuple(kept),
         has_surplus=not exact and any(change.setting not in unread for change, _ in surplus),
     )
+
+
+def _new_service(name: str, service: Service) -> Change:
+    keys = "".join(f", with the key {key}" for key in service.keys)
+    text = f"declare the service {name} for {service.unit} on port {service.port}{keys}"
+    return Change(f"{SERVICES}.{name}", text, replace(service, credentials_for=None))
+
+
+def _credentials_of(name: str, service: Service) -> Iterator[Remark]:
+    if user := service.credentials_for:
+        why = "gives a user full access to etcd. Add it yourself, and run `keel spec apply`"
+        yield Remark(f"{SERVICES}.{name}", f"`credentials_for: {user}`, which {why}")
 
 
 def _change_of_value(setting: str, old: Any, new: Any) -> Change:
@@ -197,7 +220,7 @@ def _read(offer: Offer) -> tuple[dict[str, Any], list[Remark]]:
     values = {}
     remarks = []
     for setting, plain in offer.values.items():
-        if setting not in SHARED:
+        if setting not in (*SHARED, SERVICES):
             name = setting if re.fullmatch(r"[a-z0-9_.]{1,64}", setting) else "a setting"
             remarks.append(Remark(name, "this version of keel does not copy it"))
         elif isinstance(plain, list) and len(plain) > MAX_ENTRIES:

@@ -5,7 +5,7 @@ http.client is not used, because it limits only single reads and is slow to impo
 
 import re
 import socket
-from ipaddress import IPv6Address
+from ipaddress import IPv4Address, IPv6Address
 
 from keel.ports import Clock, Deadline
 
@@ -18,9 +18,9 @@ class TooLarge(Exception):
     """The response exceeds the size limit."""
 
 
-def connect(address: IPv6Address, port: int, timeout_seconds: float) -> socket.socket:
+def connect(address: IPv6Address | IPv4Address, port: int, timeout_seconds: float) -> socket.socket:
     """Open a TCP connection. `socket.create_connection` would load the IDNA codec for this."""
-    sock = socket.socket(socket.AF_INET6, socket.SOCK_STREAM)
+    sock = socket.socket(socket.AF_INET6 if address.version == 6 else socket.AF_INET)
     try:
         sock.settimeout(timeout_seconds)
         sock.connect((address.compressed, port))

@@ -65,6 +65,7 @@ PROGRAMS = {
     "passes": 'guarded("keel.entrypoints.worker")',
     "etcd-guard": 'guarded("keel.entrypoints.etcdguard")',
     "etcd-proxy": 'guarded("keel.entrypoints.etcd_proxy")',
+    "registrar": 'guarded("keel.entrypoints.registrar")',
 }
 LAUNCHER = """\
 import sys
@@ -178,8 +179,9 @@ class LocalInstallation:
             self._files.remove(self._root / LIBEXEC)
 
     def _restart_channel(self) -> None:
-        """The worker restarts with the channel. As with the packages, no other service does."""
-        self._proc.run(["systemctl", "try-restart", "--no-block", unit_names.CHANNEL_UNIT])
+        """The worker restarts with the channel. The packages restart the same services."""
+        services = (unit_names.CHANNEL_UNIT, unit_names.REGISTRAR_UNIT)
+        self._proc.run(["systemctl", "try-restart", "--no-block", *services])
 
     def _reconcile(self, wanted: Mapping[Path, bytes]) -> None:
         """Install exactly these files, and reload systemd."""

@@ -185,7 +185,10 @@ def _restored(host: Host, result: restore_flow.Restored, request: Request) -> Re
         notes.append(f"restored protected keys. {OLD_STATE}")
     if counts[LEASED]:
         skipped = count_of(counts[LEASED])
-        notes.append(f"skipped {skipped} with a lease. Add --leased-keys to restore such keys")
+        notes.append(
+            f"skipped {skipped} with a lease. Their programs must register again, as keel does for"
+            " a declared service. With --leased-keys, such keys return for only one TTL"
+        )
     if result.interrupted:
         notes.append(f"saved the data from after the interruption in {result.interrupted}")
     if result.undo and (result.survey.writes or result.interrupted):

@@ -4,8 +4,9 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
-from keel.cli import render
+from keel.cli import prompt, render
 from keel.cli.command_types import Report, argument, changes, flag, report
+from keel.cli.spec_copy import may_ask
 from keel.formats import codec
 from keel.mesh.etcd.credentials import refused_clients, restarts
 from keel.mesh.etcd.rotation import (
@@ -60,6 +61,7 @@ FOLLOW = flag("--follow", "show the progress until the work is complete or needs
         "with start: accept that each restart blocks writes for some seconds, because etcd has"
         " only two members",
     ),
+    flag("--yes", "with drop-old: continue although etcd is refusing a client"),
     read_only=lambda options: options["step"] is None,
 )
 def rotate_ca(
@@ -70,6 +72,8 @@ def rotate_ca(
     follow: bool,
     two_voters: bool,
     dry_run: bool,
+    yes: bool = False,
+    as_json: bool = False,
 ) -> Report:
     """Replace the root certificate of etcd, one member at a time.
 
@@ -84,7 +88,8 @@ def rotate_ca(
 
     When your programs work with the new root, run `drop-old`. etcd restarts once more on each
     member, and the old root's key is deleted. Until you run `drop-old`, `rollback` returns to the
-    old root, if the signer still has the old root's key.
+    old root, if the signer still has the old root's key. So if etcd is refusing a client,
+    `drop-old` names the client, and asks on a terminal. Elsewhere it needs --yes.
     """
     if algorithm is not None and step not in (None, START):
         raise UsageError(f"--algorithm can only be used with `{START}`")
@@ -96,7 +101,7 @@ def rotate_ca(
         if step == START:
             signer.start(acting, node, algorithm=key_type, two_voters=two_voters)
         elif step == DROP_OLD:
-            signer.drop_old(acting, node)
+            signer.drop_old(acting, node, partial(_confirm_drop, acting, yes, may_ask(as_json)))
         elif step == ROLLBACK:
             signer.roll_back(acting, node)
     except Planned as stop:  # caught here, to show the plan below the rotation's status
@@ -134,6 +139,22 @@ def replace_ca_now(host: Host, *, confirm: str | None, follow: bool) -> Report:
     ended = signer.replace_now(host, store.require(host), typed=confirm, copy_key=copy_key)
     result = _report(host, _status(host, follow=follow))
     return replace(result, notes=(*result.notes, *(one.hint for one in ended)))
+
+
+def _confirm_drop(host: Host, yes: bool, can_ask: bool) -> None:
+    """A program that lacks the new root works again after a rollback, which this step ends."""
+    clients = refused_clients.describe_current(host, store.require(host))
+    for client in clients:
+        host.console.say(render.harmless(f"warning: etcd is refusing {client}"))
+    question = "Drop the old root anyway? No rollback is possible afterwards."
+    if not clients or yes or host.dry_run or (can_ask and prompt.agrees(host.console, question)):
+        return
+    raise Refused(
+        "rotation-refuses-client",
+        f"the old root was not dropped, because etcd is refusing {clients[0]}",
+        "restart that program, and run the command again after three minutes. To return to the old"
+        " root, run `keel mesh etcd rotate-ca rollback`. To drop it anyway, add --yes",
+    )
 
 
 def _status(host: Host, *, follow: bool) -> RotationStatus:

@@ -90,6 +90,12 @@ class KeyAnswer(Struct, frozen=True, kw_only=True):
         )
 
 
+class LeaseAnswer(_Bounded, frozen=True, kw_only=True):
+    granted_seconds: Number = field(default=0, name="grantedTTL")
+    keys: tuple[bytes, ...] = ()
+    result: object = None
+
+
 class Answer(_Bounded, frozen=True, kw_only=True):
     """The response to any call except status. Fields of other calls keep their defaults."""
 

@@ -29,10 +29,12 @@ from keel.mesh.etcd_ids import CLIENT_PORT, METRICS_PORT, PEER_PORT
 from keel.mesh.etcdclient.answers import (
     Answer,
     KeyAnswer,
+    LeaseAnswer,
     PeerPortMember,
     StatusAnswer,
     known_alarms,
     parse_answer,
+    parse_error,
     parse_log_syncs,
     parse_quota,
     parse_transfers,
@@ -63,7 +65,7 @@ ONE_KEY_BYTES = 32 << 20
 ONE_KEY_SECONDS = 120.0
 ALARM_SECONDS = 2.0  # A status must not wait long for a quorum that may just have been lost.
 NOT_DECIDED = "not_decided"
-SHARED_READS = ("kv/range", "cluster/member/list")
+SHARED_READS = ("kv/range", "cluster/member/list", "lease/timetolive", "lease/keepalive")
 SHARED_WRITES = ("kv/put", "kv/txn", "lease/grant")
 
 
@@ -320,6 +322,18 @@ class GatewayClient:
 
     def grant_lease(self, lease: int, seconds: int) -> None:
         self._post("lease/grant", {"ID": number("lease", lease), "TTL": number("seconds", seconds)})
+
+    def renew_lease(self, lease: int, *, timeout_seconds: float) -> frozenset[bytes] | None:
+        """Restart the lease's TTL, and return its keys. None if the lease does not exist."""
+        request = {"ID": number("lease", lease)}
+        raw = self._send("lease/timetolive", request | {"keys": True}, timeout_seconds)
+        found = parse_answer(raw, LeaseAnswer)
+        if not found.granted_seconds:
+            return None
+        raw = self._send("lease/keepalive", request, timeout_seconds)
+        if parse_answer(raw, LeaseAnswer).result is None:  # A stream has its error in the body.
+            raise parse_error(200, raw)
+        return frozenset(found.keys)
 
     def had_leader(self, *, timeout_seconds: float = 20.0) -> bool:
         """Whether this etcd has ever seen a leader. The request goes to the peer port, because the

@@ -12,6 +12,20 @@ PROXY_VARIABLES = tuple(
 )
 """The drop-in unsets these. etcd would send its raft and gateway traffic through such a proxy."""
 
+WAIT_FOR_CLIENTS = (
+    "/usr/bin/timeout 80 /bin/sh -c '"
+    '[ "$$(systemctl is-system-running)" = stopping ] || exit 0; quiet=0;'
+    " while [ $$quiet -lt 3 ]; do sleep 0.2; quiet=$$((quiet + 1));"
+    ' systemctl list-jobs --full --no-legend | grep -v " etcd.service " |'
+    ' grep -qE "[.](service|scope) +stop +running" && quiet=0; done; true'
+    "'"
+)
+"""At a shutdown, waits until no other service is stopping, so that clients can end their leases.
+
+An ordering cannot do that, because it would also make the boot wait for a quorum. A service that
+must stop after etcd has only a waiting job, and so delays nothing. One job may end just before the
+next one runs, so several looks must find none."""
+
 
 def render_drop_in(
     prefix: IPv6Network,
@@ -60,6 +74,7 @@ EnvironmentFile={LAID_DIR}/{ENV_FILE}
 UnsetEnvironment={" ".join(PROXY_VARIABLES)}
 PermissionsStartOnly=no
 ExecStartPre=+{guard}
+ExecStop=-+{WAIT_FOR_CLIENTS}
 Restart=on-failure
 RestartSec=5
 # etcd is ready only with a quorum and all data. A copy may take hours, and cannot be resumed.

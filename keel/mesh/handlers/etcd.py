@@ -60,6 +60,7 @@ from keel.mesh.membership.records import (
     RESTART,
     ROTATION,
     ROTATION_PHASE,
+    SERVICES,
     SETTINGS,
     SOCKETS,
     TERMS,
@@ -72,7 +73,7 @@ from keel.mesh.node import self_record, store, units
 from keel.mesh.node.store import Node
 from keel.mesh.reach import reach_exchange
 from keel.mesh.reach.messages import AskReach
-from keel.mesh.reconcile import shared_settings
+from keel.mesh.reconcile import service_copies, shared_settings
 from keel.mesh.recovery import consent, files as recovery_files, seed_offer
 from keel.mesh.wireguard.tunnel import merge_records
 from keel.places.unit_names import FAST_TIMER
@@ -129,6 +130,7 @@ def kinds() -> Mapping[str, Handler]:
         REACH: Handler(AskReach, reach_exchange.answer, only_reads=True),
         CALL_BACK: Handler(call_back.CallBack, call_back.answer, only_reads=True),
         SETTINGS: Handler(Ask, shared_settings.answer),
+        SERVICES: Handler(service_copies.AskServices, service_copies.answer, only_reads=True),
     }
 
 

@@ -16,6 +16,7 @@ from keel.mesh.node import (
     store,
     units,
 )
+from keel.mesh.services import units as service_units
 from keel.mesh.wireguard import commit_confirm, tunnel
 from keel.ports import Host
 from keel.results.errors import Refused
@@ -57,6 +58,7 @@ def mesh_up(host: Host, spec: Spec) -> None:
             catch_up.mark_behind(host)
         own_machine.remember_unless_in_doubt(host, node)
         commit_confirm.apply_state(host, spec)
+        service_units.maintain(host, spec, node)
         if last_pass.age(host, host.paths.tended) == math.inf:
             last_pass.note_tend(host)  # a container's monotonic clock does not start at zero
             last_pass.stamp(host, host.paths.booted)

@@ -58,6 +58,7 @@ CALL_BACK = "call-back"  # asks a member for packets that test the sender's fire
 SOCKETS = "sockets"  # asks a member whether its kernel can close connections
 PORT_CERTIFICATE = "port-certificate"  # asks for the certificate of a member's client port
 SETTINGS = "settings"  # asks for the settings that `keel spec copy` takes
+SERVICES = "services"  # asks for the whole declarations of a member's services
 QUOTA = "quota"  # asks for the quota with which a member's etcd would start
 DATA_COPY = "data-copy"  # asks how far a member is with its copy of etcd's data
 LOG_END = "log-end"  # asks how far a member's raft log goes, before the sender's etcd starts

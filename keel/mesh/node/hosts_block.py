@@ -1,4 +1,7 @@
-"""Computes keel's block in /etc/hosts, which gives each member the names NAME.keel and NAME. Pure.
+"""Computes keel's blocks in /etc/hosts. Pure.
+
+One block gives each member the names NAME.keel and NAME. The other has the services' lines
+(keel.mesh.services.names).
 
 A member with an IPv4 address also has the name NAME.ipv4.keel, for ports that have only IPv4. The
 order of the lines cannot do that job, because glibc sorts IPv6 first, and some clients, such as
@@ -7,8 +10,8 @@ HAProxy, use only the first address.
 The file belongs to the operator. It is handled as bytes, because its encoding is unknown.
 
 Invariants:
-* (H1) Only keel's lines change: the two markers, and the lines between them that have the form of
-  an entry. Next to a marker whose partner is missing, only the adjacent entries are keel's lines.
+* (H1) Only keel's lines change: a block's markers, and the entries between them. Next to a marker
+  whose partner is missing, only the adjacent entries are keel's lines.
 * (H2) Adding the block and removing it again gives the same bytes as before.
 * A name is one DNS label (keel.values.types.parse_name). So a member gets no name with a dot,
   except in the domain keel.
@@ -20,9 +23,12 @@ Invariants:
 """
 
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
+from itertools import takewhile
+
+from msgspec import Struct
 
 from keel.mesh.membership.ipv4_addresses import address_of
 from keel.mesh.membership.members import View
@@ -41,7 +47,23 @@ _PRIVATE_IPV4 = rb"(?:10|100|172|192)(?:\.[0-9]+){3}"
 _ADDRESS = rb"fd[0-9a-f:]+|%b" % _PRIVATE_IPV4
 _DOMAINS = f"{re.escape(_IPV4_DOMAIN)}|{NAME_DOMAIN}"
 _NAMES = rf"[a-z0-9-]+\.(?:{re.escape(_IPV4_DOMAIN)}|{NAME_DOMAIN}(?:[ \t]+[a-z0-9-]+)?)"
-_ENTRY = rb"(?:%b)[ \t]+%b" % (_ADDRESS, _NAMES.encode())
+
+
+class _Block(Struct, frozen=True):
+    begin: bytes
+    end: bytes
+    entry: bytes  # a pattern
+
+    def has(self, line: bytes) -> bool:
+        return re.fullmatch(self.entry, line.strip()) is not None
+
+
+_MEMBERS = _Block(BEGIN, END, rb"(?:%b)[ \t]+%b" % (_ADDRESS, _NAMES.encode()))
+_SERVICES = _Block(
+    b"# BEGIN keel mesh services (an instance that is not healthy is a comment)",
+    b"# END keel mesh services",
+    rb"#?(?:%b)[ \t]+[a-z0-9-]+\.service\.(?:%b)" % (_ADDRESS, _DOMAINS.encode()),
+)
 
 
 def addresses_of(view: View) -> Addresses:
@@ -57,32 +79,59 @@ def with_block(
     ipv4: Ipv4Addresses | None = None,
     short_names: bool = True,
 ) -> bytes:
-    """Return the file with a block for these members, or without a block if there are none.
+    """Return the file with a block for these members, or without a block if there are none."""
+    ipv4 = ipv4 or {}
+    lines = _split(content)
+    own = _own_lines(lines, _MEMBERS)
+    is_cut = not content.endswith(b"\n") and len(lines) - 2 in own
+    if is_cut and _is_remnant(lines[-1], lines[-2], addresses, ipv4):
+        own.add(len(lines) - 1)
+
+    def entries(others: bytes) -> list[bytes]:
+        return list(_entries(addresses, ipv4, others, hostname, short_names=short_names))
+
+    return _replaced(lines, own, _MEMBERS, entries)
+
+
+def with_services(content: bytes, entries: Sequence[bytes]) -> bytes:
+    """The same for the services' block."""
+    lines = _split(content)
+    return _replaced(lines, _own_lines(lines, _SERVICES), _SERVICES, lambda _: entries)
+
+
+def _split(content: bytes) -> list[bytes]:
+    """Unlike `splitlines`, this ends no line at a carriage return."""
+    *complete, rest = content.split(b"\n")
+    return [line + b"\n" for line in complete] + ([rest] if rest else [])
+
+
+def _replaced(
+    lines: Sequence[bytes], own: set[int], kind: _Block, make: Callable[[bytes], Sequence[bytes]]
+) -> bytes:
+    """Replace the lines `own` with the entries that `make` returns for the rest of the file.
 
     An existing block keeps its place. A new block goes to the end, but before a last line that has
     no line ending (H2).
     """
-    ipv4 = ipv4 or {}
-    *complete, rest = content.split(b"\n")
-    lines = [line + b"\n" for line in complete] + ([rest] if rest else [])
-    own = _own_lines(lines)
-    if rest and len(lines) - 2 in own and _is_remnant(rest, lines[-2], addresses, ipv4):
-        own.add(len(lines) - 1)
-    place = min(own, default=len(complete))
+    place = min(own, default=sum(line.endswith(b"\n") for line in lines))
     before = b"".join(lines[:place])
     after = b"".join(line for n, line in enumerate(lines[place:], place) if n not in own)
-    entries = list(_entries(addresses, ipv4, before + after, hostname, short_names=short_names))
-    block = [BEGIN, *entries, END] if entries else []
+    entries = make(before + after)
+    block = [kind.begin, *entries, kind.end] if entries else []
     if [lines[n].split() for n in sorted(own)] == [line.split() for line in block]:
-        return content  # An editor may have changed the blanks or the line endings.
-    ending = b"\r\n" if complete and complete[0].endswith(b"\r") else b"\n"
+        return b"".join(lines)  # An editor may have changed the blanks or the line endings.
+    ending = b"\r\n" if lines and lines[0].endswith(b"\r\n") else b"\n"
     return before + b"".join(line + ending for line in block) + after
+
+
+def without_blocks(content: bytes) -> bytes:
+    return with_block(with_services(content, ()), {}, hostname="")
 
 
 def moves_other_lines(old: bytes, new: bytes) -> bool:
     """Whether the change from `old` to `new` moves any of the operator's bytes."""
-    others = with_block(old, {}, hostname="")
-    return not (old.startswith(others) and new.startswith(others))
+    others = without_blocks(old)
+    return len(old) != len(new) and not (old.startswith(others) and new.startswith(others))
 
 
 def misdirected_names(content: bytes, addresses: Addresses, prefix: IPv6Network) -> list[str]:
@@ -122,29 +171,22 @@ def misdirected_ipv4_names(
     return sorted(found)
 
 
-def _own_lines(lines: Sequence[bytes]) -> set[int]:
+def _own_lines(lines: Sequence[bytes], kind: _Block) -> set[int]:
     """Return the numbers of keel's lines (H1)."""
-    markers = [n for n, line in enumerate(lines) if line.strip() in (BEGIN, END)]
+    markers = [n for n, line in enumerate(lines) if line.strip() in (kind.begin, kind.end)]
     own = set(markers)
+
+    def is_entry(number: int) -> bool:
+        return kind.has(lines[number])
+
     for marker, following in zip(markers, [*markers[1:], None], strict=False):
-        if lines[marker].strip() == END:
-            own.update(_adjacent_entries(lines, range(marker - 1, -1, -1)))
-        elif following is None or lines[following].strip() == BEGIN:
-            own.update(_adjacent_entries(lines, range(marker + 1, len(lines))))
+        if lines[marker].strip() == kind.end:
+            own.update(takewhile(is_entry, range(marker - 1, -1, -1)))
+        elif following is None or lines[following].strip() == kind.begin:
+            own.update(takewhile(is_entry, range(marker + 1, len(lines))))
         else:
-            own.update(n for n in range(marker + 1, following) if _is_entry(lines[n]))
+            own.update(filter(is_entry, range(marker + 1, following)))
     return own
-
-
-def _adjacent_entries(lines: Sequence[bytes], numbers: range) -> Iterator[int]:
-    for number in numbers:
-        if not _is_entry(lines[number]):
-            return
-        yield number
-
-
-def _is_entry(line: bytes) -> bool:
-    return re.fullmatch(_ENTRY, line.strip()) is not None
 
 
 def _is_remnant(rest: bytes, previous: bytes, addresses: Addresses, ipv4: Ipv4Addresses) -> bool:

@@ -1,4 +1,4 @@
-"""Keeps the members' names in /etc/hosts. keel.mesh.node.hosts_block computes the content.
+"""Keeps the names in /etc/hosts. keel.mesh.node.hosts_block computes the content.
 
 Invariants:
 * The file is written only if keel's block is outdated, and only in place. So it may be a symbolic
@@ -7,6 +7,7 @@ Invariants:
 * A problem with the file stops no command and no pass. It is logged once, and becomes a warning.
 * The block is written under the lock, from the state on the disk. So a pass that is still running
   after `keel mesh leave` does not write the block again.
+* The registrar must not wait for that lock, so the file also has a lock of its own.
 * (F1) The block has no short names on a machine whose DNS server serves the file. The server's
   clients would get a mesh address, which they cannot reach, instead of a member's LAN address.
 """
@@ -14,6 +15,8 @@ Invariants:
 import codecs
 import errno
 import re
+from collections.abc import Sequence
+from contextlib import AbstractContextManager
 
 from keel.mesh.membership import ipv4_addresses
 from keel.mesh.node import hosts_block, store
@@ -53,7 +56,7 @@ def update(host: Host, spec: Spec, node: Node) -> bool:
     try:
         old, new = _contents(host, spec, node)
         if old != new:
-            with store.locked(host):
+            with store.locked(host), _locked(host):
                 changed = _write(host, *_contents(host, spec, store.load(host)))
         if names := _misdirected_names(new, spec, node):
             problem = f"has an old address for {', '.join(names)} in a line that was edited by hand"
@@ -66,10 +69,34 @@ def update(host: Host, spec: Spec, node: Node) -> bool:
     return changed
 
 
+def write_services(host: Host, entries: Sequence[bytes]) -> None:
+    """Update the services' block. With entries, this also fails if no later change would work."""
+    with _locked(host):
+        old = host.files.read_shared(host.paths.hosts, max_bytes=MAX_BYTES)
+        if old is None:
+            return
+        if entries:
+            _refuse_utf16(host, old)
+            host.files.edit_shared(host.paths.hosts, old, old, spare=None)
+        _write(host, old, hosts_block.with_services(old, entries))
+
+
+def _locked(host: Host) -> AbstractContextManager[None]:
+    return host.locks.hold(
+        host.paths.hosts_lock, what=str(host.paths.hosts), wait_seconds=store.LOCK_WAIT_SECONDS
+    )
+
+
+def _refuse_utf16(host: Host, content: bytes) -> None:
+    if content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
+        raise StateCorrupt(host.paths.hosts, "is encoded in UTF-16, which no resolver reads")
+
+
 def clear(host: Host) -> None:
-    """Remove the block. The caller holds the lock, or has stopped keel's services."""
+    """Remove both blocks. The caller has stopped keel's services."""
     try:
-        _write(host, *_contents(host, Spec(), None))
+        old, _ = _contents(host, Spec(), None)
+        _write(host, old, hosts_block.without_blocks(old))
     except (DiskTrouble, StateCorrupt) as error:
         host.console.say(
             f"Could not remove the members' names from {host.paths.hosts}: {_cause(host, error)}"
@@ -129,8 +156,8 @@ def _contents(host: Host, spec: Spec, node: Node | None) -> tuple[bytes, bytes]:
     if old is None:
         return b"", b""  # A missing file is not created.
     wanted = _wanted(spec, node)
-    if wanted and old.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        raise StateCorrupt(host.paths.hosts, "is encoded in UTF-16, which no resolver reads")
+    if wanted:
+        _refuse_utf16(host, old)
     ipv4 = _ipv4_by_name(node) if node else {}
     hostname, short = host.machine.hostname(), not (wanted and _is_served(host))
     return old, hosts_block.with_block(old, wanted, hostname=hostname, ipv4=ipv4, short_names=short)

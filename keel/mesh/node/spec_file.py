@@ -75,6 +75,7 @@ def _from_state(host: Host, error: SpecError) -> Spec:
         monitor=cached_monitor(host),  # The error must still cause an alert.
         backup=_cached_backup(host),
         etcd=cached.etcd,  # Otherwise etcd's next start loses its options.
+        services=cached.services,
         unread=error.summary(),
     )
     return net_settings.with_settings(spec, settings)

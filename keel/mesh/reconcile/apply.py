@@ -24,10 +24,11 @@ from keel.mesh.node import (
 )
 from keel.mesh.node.pending_change import PendingChange, settings_of
 from keel.mesh.node.store import Node, others
-from keel.mesh.reconcile import diff, spec_plan
+from keel.mesh.reconcile import diff, service_credentials, spec_plan
 from keel.mesh.reconcile.diff import Action
 from keel.mesh.reconcile.settings_table import Setting
 from keel.mesh.reconcile.spec_plan import SpecPlan
+from keel.mesh.services import units as service_units
 from keel.mesh.wireguard import access_checks, commit_confirm, tunnel
 from keel.ports import Host
 from keel.results.errors import Refused, after_change
@@ -72,6 +73,7 @@ def refuse_unsuitable(host: Host, spec: Spec, settings: Iterable[Setting]) -> No
         if isinstance(setting.obstacle, Refused):
             raise setting.obstacle
     access_checks.refuse_unsuitable(host, spec)
+    service_credentials.refuse_unsuitable(host, spec)
 
 
 def check(host: Host, spec: Spec) -> SpecPlan:
@@ -100,11 +102,20 @@ def apply(host: Host) -> Done[Applied]:
         return Done(value=Applied(waiting=network))
     with after_change(changed=bool(installed or network)):
         steps = tuple(dict.fromkeys((*installed, *network, *_apply_mesh(host, spec))))
+        for_services = _provide_credentials(host, spec, steps)
     if not spec_plan.manages_etcd(spec, node):
-        return _done(Applied(steps=steps, settings=found.settings))
+        return _done(Applied(steps=steps, left=for_services, settings=found.settings))
     with after_change(changed=bool(steps)), store.between_passes(host):
         etcd = _apply_etcd(host, spec, node)
-    return _done(replace(etcd, steps=(*steps, *etcd.steps), settings=found.settings))
+    left = Plan.of(etcd.left, for_services)
+    return _done(replace(etcd, steps=(*steps, *etcd.steps), left=left, settings=found.settings))
+
+
+def _provide_credentials(host: Host, spec: Spec, steps: Iterable[Step]) -> Plan:
+    if not any(step.action == Action.SERVICES for step in steps):
+        return Plan()
+    with after_change(), store.between_passes(host):
+        return Plan(waiting=service_credentials.provide(State(host, store.require(host), spec)))
 
 
 def _apply_etcd(host: Host, spec: Spec, node: Node) -> Applied:
@@ -156,9 +167,10 @@ def _apply_mesh(host: Host, spec: Spec) -> tuple[Step, ...]:
             host.machine.bound_tcp()
         if Action.UNBOUND_TCP in due:
             host.machine.unbound_tcp()
-        if Action.KEEP_CHANNELS in due:
+        if due & {Action.KEEP_CHANNELS, Action.SERVICES}:
             spec_file.update_cache(host)
         announced = self_record.refresh(host, net_settings.in_force(host, spec), node)
+        service_units.maintain(host, spec, announced)
         if Action.ANNOUNCE in due or announced.roster != node.roster:
             units.trigger_sync(host)  # Other members may inherit a setting.
     # `update` reports its own failure. The step counts as completed only if the file has changed.

@@ -54,11 +54,13 @@ class Action(StrEnum):
     KEEP_CHANNELS = "keep-channels"  # Saves a copy of the alert channels.
     WRITE_HOSTS = "write-hosts"
     ANNOUNCE = "publish-site"  # The value is a part of the JSON output.
+    SERVICES = "declare-services"
 
 
 FIXED_STEPS: Mapping[Action | None, str] = {
     Action.INSTALL_UNITS: "update keel's files that are from no package, and restart the channel",
     Action.BOUND_TCP: "limit this host's TCP retransmissions",
+    Action.SERVICES: "declare this node's services as in the spec",
     Action.UNBOUND_TCP: "remove the limit on this host's TCP retransmissions",
     Action.KEEP_CHANNELS: (
         "keep the alert channels as a fallback, in case the spec becomes unreadable"
@@ -79,6 +81,7 @@ class NodeView(Struct, frozen=True, kw_only=True):
     awaits_confirmation: bool = False  # A network change is pending.
     units_outdated: bool = False  # The files in /usr/local are not those of this installation.
     hosts_outdated: bool = False  # keel's block in /etc/hosts does not match the members.
+    services_outdated: bool = False  # The services' drop-ins or credentials do not match.
     facts: announced.Facts | None = None  # What this node has announced, unless it was removed.
 
 
@@ -185,6 +188,10 @@ def _machine(spec: Spec, view: NodeView) -> Iterator[Difference]:
         site, wanted_site = view.facts.site or ABSENT, spec.node.site or ABSENT
         if site != wanted_site:
             yield Difference("node.site", site, wanted_site, Action.ANNOUNCE)
+        if view.services_outdated or view.facts.services_digest != announced.digest_of(
+            spec.services
+        ):
+            yield Difference("services", "outdated", _names(spec.services), Action.SERVICES)
     if view.hosts_outdated:
         wanted = spec.network.hosts_file
         block = "missing or outdated" if wanted is Switch.ON else Switch.ON.value
@@ -194,6 +201,10 @@ def _machine(spec: Spec, view: NodeView) -> Iterator[Difference]:
     for unit, state in view.units.items():
         now = f"{state.enabled}, {state.active}"
         yield Difference(f"unit.{unit}", now, wanted="enabled, active", action=Action.ENABLE)
+
+
+def _names(services: Iterable[str]) -> str:
+    return ",".join(sorted(services)) or ABSENT
 
 
 def _tcp_bound(spec: Spec, view: NodeView) -> Difference:

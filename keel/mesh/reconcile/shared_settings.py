@@ -22,13 +22,14 @@ from keel.mesh.membership.members import Member
 from keel.mesh.membership.records import SETTINGS
 from keel.mesh.node import removed, spec_file, store, units
 from keel.mesh.node.store import Node
-from keel.mesh.reconcile import apply, spec_plan
+from keel.mesh.reconcile import apply, service_copies, spec_plan
+from keel.mesh.services import units as service_units
 from keel.mesh.wireguard import access_checks, commit_confirm
 from keel.ports import Host
 from keel.results.errors import Refused, after_change
 from keel.results.outcome import Done, Plan
 from keel.spec import parse, sharing
-from keel.spec.model import Network, Spec
+from keel.spec.model import Network, Service, Spec
 from keel.spec.sharing import Change, Comparison, Offer, Remark
 from keel.values.record_types import replace
 
@@ -45,7 +46,9 @@ class Proposal(Struct, frozen=True, kw_only=True):
 
 def answer(request: Request) -> Offer:
     """Handle the message `settings`. A broken spec is an error, because its cache may be old."""
-    return sharing.offer_of(spec_file.read_strict(request.host))
+    host, spec = request.host, spec_file.read_strict(request.host)
+    services = service_copies.offered(host, request.node, spec.services, request.member.name)
+    return sharing.offer_of(replace(spec, services=services))
 
 
 def propose(host: Host, source: Member, *, exact: bool = False) -> Proposal:
@@ -123,6 +126,7 @@ def _compare(host: Host, own: Spec, offer: Offer, source: Member, *, exact: bool
         try:
             _refuse_unsuitable(host, own, change)
         except Refused as refusal:
+            left_out = [remark for remark in left_out if remark.setting != change.setting]
             left_out.append(Remark(change.setting, refusal.text.partition(": ")[2]))
         else:
             changes.append(change)
@@ -133,7 +137,11 @@ def _refuse_unsuitable(host: Host, own: Spec, change: Change) -> None:
     """Make the check of `keel spec apply` for one value. Its refusal begins with the setting."""
     if change.value is None:
         return
-    if change.setting == sharing.IPV4_RANGE:
+    if isinstance(change.value, Service):
+        if service_units.missing(host, [change.value.unit]):
+            why = f"the service, because {change.value.unit} is not installed on this node"
+            raise Refused("copy-no-unit", f"{change.setting}: {why}", "install the program first")
+    elif change.setting == sharing.IPV4_RANGE:
         network = Network(wireguard=own.network.wireguard, ipv4_range=change.value)
         access_checks.refuse_unsuitable(host, replace(own, network=network))
     elif change.setting == sharing.IPV4_LOOPBACK:
@@ -149,7 +157,10 @@ def _edited(host: Host, changes: Sequence[Change]) -> bytes:
     for change in changes:
         if change.value is not None:
             edit_spec = edit.add_entry if change.is_entry else edit.set_value
-            raw = edit_spec(raw, change.setting, codec.to_json(change.value))
+            value = codec.to_json(change.value)
+            if isinstance(change.value, Service) and not change.value.keys:
+                del value["keys"]
+            raw = edit_spec(raw, change.setting, value)
     for change in reversed(changes):  # A removal moves the entries that follow it.
         if change.value is None:
             raw = edit.remove(raw, change.setting, change.position)

@@ -17,9 +17,10 @@ from keel.mesh.monitoring.deciding.mesh_report import MeshReport
 from keel.mesh.node import hosts_file, net_settings, self_record, spec_file, store
 from keel.mesh.node.pending_change import settings_of
 from keel.mesh.node.store import Node
-from keel.mesh.reconcile import diff, settings_table
+from keel.mesh.reconcile import diff, service_credentials, settings_table
 from keel.mesh.reconcile.diff import Difference, NodeView
 from keel.mesh.reconcile.settings_table import Setting
+from keel.mesh.services import units as service_units
 from keel.places.unit_names import ENABLED_UNITS, ETCD_UNIT
 from keel.ports import Host
 from keel.results.errors import KeelError
@@ -52,7 +53,7 @@ def make(host: Host, spec: Spec) -> SpecPlan:
     possible = _with_present_interface(host, spec)
     view = observe(host, possible, node)
     differences, plan = diff.differences(possible, view), diff.decide(possible, view)
-    of_node = tuple(settings_table.of_node(state, spec, view))
+    of_node = (*settings_table.of_node(state, spec, view), *settings_table.of_services(host, spec))
     if not manages_etcd(spec, node):
         return SpecPlan(differences, plan, of_node)
     own, unit = local_status.ask_local(host), host.units.state(ETCD_UNIT)
@@ -101,6 +102,8 @@ def observe(host: Host, spec: Spec, node: Node) -> NodeView:
         facts=node.me.facts if node.me else None,
         units_outdated=_are_units_outdated(host, spec),
         hosts_outdated=hosts_file.is_outdated(host, spec, node),
+        services_outdated=service_units.is_outdated(host, spec)
+        or service_credentials.is_outdated(State(host, node, spec)),
     )
 
 

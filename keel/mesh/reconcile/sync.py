@@ -40,9 +40,10 @@ from keel.mesh.node.store import Node, others
 from keel.mesh.node.units import listens, start_channel, trigger_tend
 from keel.mesh.reach import address_updates, host_names, renumbering
 from keel.mesh.reach.endpoints import direct_endpoints
-from keel.mesh.reconcile import received
+from keel.mesh.reconcile import received, service_copies
+from keel.mesh.services import instances, units as service_units
 from keel.mesh.wireguard import commit_confirm, tunnel, wg_config
-from keel.places.unit_names import CHANNEL_SOCKET
+from keel.places.unit_names import CHANNEL_SOCKET, REGISTRAR_UNIT
 from keel.ports import Deadline, Host, WgDevice, WgPeer, WgPeerState
 from keel.results.errors import KeelError, PeerError, Refused
 from keel.results.outcome import Done, Incomplete, Plan, Row
@@ -130,8 +131,11 @@ def _sync(
         _resume_key_rotation(host, spec)  # This node could not sign a record before.
         trigger_tend(host)  # The tend's steps were waiting for this node to catch up.
     hosts_file.maintain(host, spec, node)
+    if instances.are_declared(node) and not instances.are_declared(before):
+        host.units.start(REGISTRAR_UNIT, block=False)
     responders = [member for member in others(node) if member.display in reached]
     address_updates.refresh(host, node, interface, responders)
+    service_copies.fetch(host, node, responders)
     invite_cancellation.cancel_needless(host, node, responders)
     host_names.start_lookup(host, spec, node, unreached=errors)
     downtime.note(host, node, last_running=clock_check.advance_highest_time(host))
@@ -276,6 +280,7 @@ def _reconcile_local(host: Host, spec: Spec) -> Node:
         if not listens(host):
             host.console.say(f"Starting {CHANNEL_SOCKET}, which was not listening.")
             start_channel(host)
+        service_units.maintain(host, spec, node)
         # After a peer's clock was set back, WireGuard ignores its handshakes until it is removed.
         for peer in _peers_to_renew(host, spec, node, invites, device):
             host.wireguard.remove_peer(device.name, peer.key)

@@ -51,6 +51,7 @@ from keel.mesh.node import last_pass, own_machine, self_record, store, tend_step
 from keel.mesh.node.removed import refusal
 from keel.mesh.node.store import Node
 from keel.mesh.node.tend_steps import RunBy, TendStep
+from keel.mesh.reconcile import service_credentials
 from keel.mesh.reconcile.repair.retry import run_with_repair
 from keel.mesh.recovery import signer_escrow
 from keel.places.unit_names import ETCD_UNIT, FAST_TIMER
@@ -182,7 +183,7 @@ def tend(host: Host, *, wait_seconds: float = 0.0) -> tuple[StepResult, ...]:
         elif wait := own_machine.doubt(host, node):
             results = (replace(waits(wait), name="machine"), current.run(tend_steps.ALERTS))
         elif not self_record.is_capable(host, current.state.spec):
-            results = (CANNOT_RUN_ETCD, *_run_all(current, _steps_without_etcd(host)))
+            results = (CANNOT_RUN_ETCD, *_run_all(current, _steps_without_etcd(current.state)))
         else:
             results = _run_all(current, tend_steps.WITH_ETCD)
         last_pass.note_tend(host)
@@ -190,11 +191,14 @@ def tend(host: Host, *, wait_seconds: float = 0.0) -> tuple[StepResult, ...]:
     return results
 
 
-def _steps_without_etcd(host: Host) -> tuple[TendStep, ...]:
+def _steps_without_etcd(state: State) -> tuple[TendStep, ...]:
     """A client of the cluster has certificates to renew (keel.mesh.reconcile.etcd_client)."""
-    paths = host.paths
+    host, paths = state.host, state.host.paths
     is_client = host.files.exists(paths.etcd_trust) and not host.files.exists(paths.etcd_cluster)
-    return tend_steps.OF_CLIENT if is_client else tend_steps.WITHOUT_ETCD
+    if is_client:
+        return tend_steps.OF_CLIENT
+    for_services = (tend_steps.PROGRAMS,) if state.spec.services else ()
+    return (*for_services, *tend_steps.WITHOUT_ETCD)
 
 
 def _run_all(current: Pass, steps: tuple[TendStep, ...]) -> tuple[StepResult, ...]:
@@ -348,7 +352,7 @@ ACTIONS: dict[TendStep, Callable[[Pass], StepResult]] = {
     tend_steps.ROTATION: lambda current: signer.advance(current.state),
     tend_steps.SERVED: lambda current: renew.check_served(current.state),
     tend_steps.RELAY: lambda current: enrol.relay(current.state),
-    tend_steps.PROGRAMS: lambda current: run_commands.maintain(current.state),
+    tend_steps.PROGRAMS: lambda current: service_credentials.maintain(current.state),
     tend_steps.MEMBER_REMOVAL: lambda current: member_removal.drop_removed_members(current.state),
     tend_steps.MEMBERSHIP: lambda current: add_learners.add_and_promote(current.state),
     tend_steps.REPLACEMENT: lambda current: member_place.resume_replacement(current.state),

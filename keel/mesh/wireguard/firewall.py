@@ -13,8 +13,8 @@ Invariants:
   member's own relay address. So it relays no packet that another relay has forwarded.
 * (F3) A packet that circles between relays grows with every round, and is dropped as soon as it
   needs fragments. Fragments would multiply.
-* A forwarded packet reaches neither the channel nor etcd's peer port, whatever the spec says.
-  Masquerading would give that packet this member's address.
+* A forwarded packet reaches neither the channel, the registrar nor etcd's peer port, whatever the
+  spec says. Masquerading would give that packet this member's address.
 
 keel.mesh.wireguard.access_rules closes the mesh to every bridge that the spec does not list. That
 module also has the only exceptions: for the listed bridges (F1), and for this node's address in the
@@ -49,6 +49,7 @@ table inet keel {{
     ip6 saddr {invites} counter drop
     ip6 daddr {invites} counter drop
     ip6 daddr {prefix} tcp dport {{ {peer_port}, {port} }} counter drop
+    ip6 daddr {prefix} udp dport {port} counter drop
   }}
   chain output {{
     type filter hook output priority filter - 10; policy accept;

@@ -359,6 +359,7 @@ def merge_records(
             if (
                 ipv4_differs
                 or number_differs
+                or _service_digests(node) != _service_digests(before)
                 or renumbering.has_happened(before.roster, node.roster)
             ):
                 units.trigger_sync(host)  # The sync updates the addresses, the rules and the names.
@@ -367,6 +368,11 @@ def merge_records(
     if sender is not None and _has_new_key(before, node, sender):
         units.trigger_sync(host)  # The sync passes the key on to a member that has missed it.
     return node, merged.added
+
+
+def _service_digests(node: Node) -> set[tuple[SigningKey, str]]:
+    digests = ((member.key, member.facts.services_digest) for member in node.view.members)
+    return {(key, digest) for key, digest in digests if digest}
 
 
 def _has_new_key(before: Node, after: Node, key: SigningKey) -> bool:

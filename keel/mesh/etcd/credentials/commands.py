@@ -39,6 +39,7 @@ NEW_DIRECTORY = (
 )
 ENROL = "get this node's own certificate, which the signer requires first"
 TRY_PAUSE_SECONDS = 2.0
+RESTARTS = "(restart the service)"
 
 Enrol = Callable[[Host], None] | None
 """Gets the first certificate of a member without etcd. None if that is not needed."""
@@ -104,6 +105,7 @@ def provide(
     `run` is the command to run after each renewal. None keeps the current command.
     """
     with store.between_passes(host):
+        _refuse_service(host, name)
         note = _load_note(host, name, enrol)
         credentials.require_user(host, name, owner)
         if note.certificate is not None and note.owner is None:
@@ -132,7 +134,7 @@ def provide(
         if enrol is not None:
             enrol(host)
         if run != old_run:
-            _store_command(host, name, run)
+            store_command(host, name, run)
         if note.owner != owner:
             files.save_credential(host, name, replace(note, owner=owner))
         return credentials.reconcile(host, node, name) or _local_row(host, node, name)
@@ -144,11 +146,12 @@ def try_command(host: Host, node: Node, name: str, run: str) -> ListedProgram:
     A failure on another member does not hold this run back.
     """
     with store.between_passes(host):
+        _refuse_service(host, name)
         _require_installed(host, name)
         host.begin((True, "run", name, f"run `{run}` now, and after each renewal"))
         # After a failure, the other members wait until the new command has succeeded.
         has_failed = name in turns.failures(host)
-        _store_command(host, name, run)
+        store_command(host, name, run)
         mark = credentials.STARTED if has_failed else credentials.REQUESTED
         credentials.mark_in_use(host, name, mark)
     host.units.start(FAST_TIMER, block=False)  # The passes continue after a Ctrl-C.
@@ -158,7 +161,7 @@ def try_command(host: Host, node: Node, name: str, run: str) -> ListedProgram:
             _require_installed(host, name)
             waiting = run_commands.advance(host, node)
             if failure := turns.load(host).failures.get(name):
-                raise run_commands.failed_here(name, failure.why)
+                raise run_commands.failed_here(host, name, failure.why)
             if name not in credentials.pending_commands(host):
                 return _local_row(host, node, name)
         if waiting is not None:
@@ -171,6 +174,15 @@ def try_command(host: Host, node: Node, name: str, run: str) -> ListedProgram:
         host.clock.sleep(TRY_PAUSE_SECONDS)
 
 
+def _refuse_service(host: Host, name: str) -> None:
+    if credentials.is_service(host, name):
+        raise Refused(
+            "credential-of-service",
+            f"the spec sets the owner and the command of {name}",
+            f"change services.{name} in {host.paths.spec}, and run `keel spec apply`",
+        )
+
+
 def _require_installed(host: Host, name: str) -> None:
     note = files.load_credential(host, name)
     if note is None or note.revoked or note.owner is None or note.certificate is None:
@@ -181,7 +193,7 @@ def _require_installed(host: Host, name: str) -> None:
         )
 
 
-def _store_command(host: Host, name: str, run: str) -> None:
+def store_command(host: Host, name: str, run: str) -> None:
     directory = credentials.make_directory(host, name)
     host.files.write(directory / credentials.COMMAND, os.fsencode(run), mode=credentials.MODE)
     run_commands.forget(host, name)
@@ -322,5 +334,7 @@ def _local_row(host: Host, node: Node, name: str) -> ListedProgram:
         serial=certs.serial_of(note.leaf) if note.leaf else None,
         owner=note.owner,
         path=host.paths.installed_credential(name) if note.owner else None,
-        run=credentials.load_command(host, name),
+        run=RESTARTS
+        if credentials.is_service(host, name)
+        else credentials.load_command(host, name),
     )

@@ -52,6 +52,8 @@ CERTIFICATE = "cert.pem"
 KEY = "key.pem"
 TRUST = "ca.pem"
 COMMAND = "command"
+OF_SERVICE = ": the spec declares this service; "
+"""The command of a service begins like this (keel.mesh.reconcile.service_credentials)."""
 REQUESTED = "none"
 """In place of the digest of the files in use: the operator has asked to run the command now."""
 STARTED = "started"
@@ -240,12 +242,16 @@ def _install(host: Host, name: str, leaf: x509.Certificate, owner: str) -> None:
             host.files.write(path, raw, mode=MODE, owner=owner)
 
 
-def require_user(host: Host, name: str, owner: str) -> None:
+def is_user(host: Host, owner: str) -> bool:
     """Accept the name of an account, or a numeric user ID with or without an account."""
     if re.fullmatch(r"0|[1-9][0-9]{0,9}", owner) and int(owner) <= MAX_UID:
-        return
+        return True
     is_number = owner.removeprefix("+").isdigit()  # `id` accepts more spellings of a number
-    if is_number or host.proc.run(["id", "-u", "--", owner], check=False).returncode:
+    return not (is_number or host.proc.run(["id", "-u", "--", owner], check=False).returncode)
+
+
+def require_user(host: Host, name: str, owner: str) -> None:
+    if not is_user(host, owner):
         raise Refused(
             "no-such-user",
             f"this machine has no user named {owner}",
@@ -295,6 +301,10 @@ def pending_commands(host: Host) -> dict[str, files.CredentialNote]:
 
 def load_command(host: Host, name: str) -> str:
     return os.fsdecode(host.files.read(host.paths.installed_credential(name) / COMMAND) or b"")
+
+
+def is_service(host: Host, name: str) -> bool:
+    return load_command(host, name).startswith(OF_SERVICE)
 
 
 def mark_in_use(host: Host, name: str, in_use: str) -> None:

@@ -75,6 +75,26 @@ def gather(host: Host, node: Node) -> dict[str, tuple[RefusedClient, ...] | None
     return {name: answers[name].clients for name in sorted(answers)}
 
 
+def describe_current(host: Host, node: Node) -> list[str]:
+    """Describe the clients that any member's etcd is still refusing for a certificate."""
+    found = {}
+    for refuser, clients in gather(host, node).items():
+        for client in clients or ():
+            is_current = host.clock.now() - client.last < RECENT and client.count >= MIN_REFUSALS
+            if is_current and BAD_CERTIFICATE.search(client.error):
+                found[_describe(node, refuser, client.address)] = client.error
+    return [f"{client} ({error})" for client, error in found.items()]
+
+
+def _describe(node: Node, refuser: str, address: IPv6Address) -> str:
+    for member in node.view.members:
+        if member.address == address or (address == LOCALHOST and member.display == refuser):
+            services = " or ".join(member.facts.etcd_clients)
+            guess = f", probably the service {services}" if services else ""
+            return f"a client on {member.display}{guess}"
+    return f"a client on {address}"
+
+
 def read(host: Host) -> RefusedAnswer:
     """Return the clients that this node's etcd has refused since the newest signing record."""
     record = files.load_signing_record(host)

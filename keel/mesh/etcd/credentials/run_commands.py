@@ -49,7 +49,7 @@ def maintain(state: State) -> StepResult:
     pending = list(programs.pending_commands(host))
     if obstacle := advance(host, state.node):
         waiting.append(obstacle)
-    errors += (failed_here(name, why) for name, why in turns.failures(host).items())
+    errors += (failed_here(host, name, why) for name, why in turns.failures(host).items())
     errors += _failed_elsewhere(host, state.node)
     if errors:
         raise errors[0]
@@ -85,12 +85,12 @@ def advance(host: Host, node: Node) -> Waiting | None:
     return Waiting(what=f"the renewal of {name}", waiting_for="the command's end", why=why)
 
 
-def failed_here(name: str, why: str) -> Refused:
+def failed_here(host: Host, name: str, why: str) -> Refused:
     """A failure stays while its command is repeated, so that the alert does not end."""
     return Refused(
         "credential-command",
-        f"the --run command of {name} {why}. Other members wait with their command for {name}",
-        _how_to_continue(name),
+        f"{_subject(host, name)} {why}. Other members wait with their command for {name}",
+        _how_to_continue(host, name),
     )
 
 
@@ -102,13 +102,23 @@ def _failed_elsewhere(host: Host, node: Node) -> Iterator[Refused]:
         if members := list_names(turns.failed_on(answers, name)):
             yield Refused(
                 "credential-command",
-                f"the --run command of {name} has failed on {members}. This node waits with its"
+                f"{_subject(host, name)} has failed on {members}. This node waits with its"
                 f" command for {name}",
-                f"on {members}, {_how_to_continue(name)}",
+                f"on {members}, {_how_to_continue(host, name)}",
             )
 
 
-def _how_to_continue(name: str) -> str:
+def _subject(host: Host, name: str) -> str:
+    is_service = programs.is_service(host, name)
+    return f"the restart of {name}" if is_service else f"the --run command of {name}"
+
+
+def _how_to_continue(host: Host, name: str) -> str:
+    if programs.is_service(host, name):
+        return (
+            f"repair and start the service {name}, or remove it from the spec. keel restarts it"
+            " again within five minutes, and the other members continue once its check passes"
+        )
     command = f"keel mesh etcd credentials {name}"
     return (
         f"read the command's output with `journalctl -u {unit_of(name)}`, and fix the cause."

@@ -37,9 +37,9 @@ from keel.mesh.node.store import Node
 from keel.ports import Host
 from keel.results import rule_names
 from keel.results.errors import PkiRejected, Refused
+from keel.spec.model import MAX_PROGRAMS
 from keel.values.types import SigningKey
 
-MAX_NAMES = 8  # programs per member
 MAX_UNEXPIRED = 128  # certificates per member, including revoked ones
 MAX_OF_BRANCH = 576
 """The limit for a member together with all nodes that joined through that member.
@@ -96,11 +96,11 @@ def sign(host: Host, member: Member, name: str | None, request: bytes) -> bytes:
             else "no action is needed, because etcd continues with its current certificate",
         )
     names = {line.name for line in valid if line.name}
-    if name and len(names | {name}) > MAX_NAMES:
+    if name and len(names | {name}) > MAX_PROGRAMS:
         raise Refused(
             "credential-too-many",
             f"{member.display} has certificates for {len(names)} programs, and the limit is"
-            f" {MAX_NAMES}",
+            f" {MAX_PROGRAMS}",
             "let programs of the same user share a certificate, or run `keel mesh etcd credentials"
             f" NAME --revoke` on {member.display}, where NAME is a program that is no longer used",
         )

@@ -167,8 +167,8 @@ def preview(host: Host, node: Node) -> Plan:
     )
 
 
-def drop_old(host: Host, node: Node) -> None:
-    """Stop trusting the old root (O3)."""
+def drop_old(host: Host, node: Node, confirm: Callable[[], None] = lambda: None) -> None:
+    """Stop trusting the old root (O3). `confirm` runs after the checks, and may refuse."""
     status = _require_open(host, node)
     record = status.record
     if record is None or status.phase is not RotationPhase.SWITCHED or status.waiting:
@@ -183,6 +183,7 @@ def drop_old(host: Host, node: Node) -> None:
                 _remove_if_lost(host, node, [m for m in node.view.members if m.display in names]),
             ),
         )
+    confirm()
     restart = "restart etcd on one member at a time, to trust only the new root"
     host.begin(
         (True, "restart", "every member", restart),

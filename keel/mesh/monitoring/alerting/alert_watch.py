@@ -34,6 +34,8 @@ from keel.mesh.monitoring.problems.codes import SILENT_MEMBER, Code
 from keel.mesh.monitoring.problems.problem import AT_ONCE, Problem, Scope, Severity
 from keel.mesh.node import last_pass, space_sample, store, units
 from keel.mesh.node.store import Node
+from keel.mesh.services import instances
+from keel.mesh.services.instances import Seen
 from keel.ports import Host
 from keel.ports.etcd import Alarm, EtcdStatus
 from keel.results.errors import EtcdError, StateCorrupt
@@ -58,7 +60,9 @@ def load_alerts(host: Host) -> Alerts:
 
 def allow_tend(host: Host, spec: Spec) -> None:
     """Let the tend run if the operator monitors this node. Without etcd, systemd would skip it."""
-    is_monitored = spec.monitor != Monitor() or host.files.exists(host.paths.checks)
+    is_monitored = (
+        spec.monitor != Monitor() or spec.services or host.files.exists(host.paths.checks)
+    )
     if is_monitored and not host.files.exists(host.paths.monitored):
         store.save_optional(host, host.paths.monitored, b"")
 
@@ -91,6 +95,9 @@ def _is_alert_due(host: Host, node: Node, local: EtcdStatus | None) -> bool:
     known = {alert.subject for alert in present if alert.code == Code.CHECK_FAILED}
     if known != {result.name for result in failing(checks.current(host))}:
         return True
+    known = {alert.subject for alert in present if alert.code == Code.SERVICE_UNHEALTHY}
+    if known != _unhealthy_services(host, node):
+        return True
     has_changed = _needs_a_look(host, node, present) or _has_room_changed(
         host, node, local, present
     )
@@ -102,6 +109,12 @@ def _is_alert_due(host: Host, node: Node, local: EtcdStatus | None) -> bool:
     codes |= {Code(clash.code) for clash in node.view.warnings}
     urgent = {code for code in codes if entry_of(code).delay == AT_ONCE}
     return not urgent <= {alert.code for alert in present}
+
+
+def _unhealthy_services(host: Host, node: Node) -> set[str]:
+    seen = store.load_optional(host, Seen, host.paths.services_seen)
+    services = instances.by_service(node, seen.listings).items() if seen else ()
+    return {name for name, found in services if not all(one.is_healthy for one in found)}
 
 
 def _needs_a_look(host: Host, node: Node, present: Sequence[Alert]) -> bool:

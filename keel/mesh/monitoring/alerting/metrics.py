@@ -9,6 +9,7 @@ from collections.abc import Iterable, Iterator
 from keel import VERSION
 from keel.mesh.etcd.rotation.phases import OPERATOR
 from keel.mesh.monitoring.alerting.textfile import Gauge, gauge
+from keel.mesh.monitoring.deciding import service_status
 from keel.mesh.monitoring.deciding.check_results import CheckResult, CheckState
 from keel.mesh.monitoring.deciding.etcd_report import ClusterPhase, EtcdReport
 from keel.mesh.monitoring.deciding.liveness import Liveness
@@ -33,6 +34,11 @@ def gauges(mesh: MeshReport, etcd: EtcdReport) -> Iterator[Gauge]:
     for path in PathKind:
         text = "The number of other members to which this node has each kind of path."
         yield gauge("keel_mesh_paths", text, paths[path.value], path=path.value)
+    for service in service_status.rows(mesh):
+        text = "The number of a service's instances that this node can use."
+        yield gauge("keel_service_healthy", text, service.healthy, service=service.name)
+        text = "The number of members that declare a service."
+        yield gauge("keel_service_declared", text, service.declared, service=service.name)
     for phase in ClusterPhase:
         text = "1 for this node's current phase in the etcd cluster, otherwise 0."
         yield gauge("keel_etcd_phase", text, etcd.phase is phase, phase=phase.value)

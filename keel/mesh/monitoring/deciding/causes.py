@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from keel.mesh.monitoring.deciding import clock_warnings, unreachable
 from keel.mesh.monitoring.deciding.disk_warnings import OWN_DISK
 from keel.mesh.monitoring.deciding.etcd_warnings import has_lost_data, why_silent
+from keel.mesh.monitoring.deciding.service_status import MEMBERS_SILENT
 from keel.mesh.monitoring.deciding.situation import Situation
 from keel.mesh.monitoring.problems.catalog import NETWORK_ERRORS, entry_of
 from keel.mesh.monitoring.problems.codes import SILENT_MEMBER, Code
@@ -152,6 +153,7 @@ CONDITIONS: Mapping[When, Callable[[Problem, Situation], bool]] = {
     When.MEMBER_IS_LOST_RELAY: _is_lost_relay,
     When.MEMBER_IS_DEAD_NAMESAKE: _is_dead_namesake,
     When.MEMBER_IS_AWAITED: _is_awaited,
+    When.INSTANCES_ARE_ON_SILENT_MEMBERS: lambda _, seen: seen.warning.reason == MEMBERS_SILENT,
     When.OWN_CLOCK_IS_OUTVOTED: lambda _, seen: clock_warnings.is_proven_wrong(seen.mesh),
     When.OWN_CLOCK_STOPS_TASK: _clock_stops_task,
     When.SUCCESSOR_IS_UNVERIFIED: lambda _, seen: seen.was_signer(),

@@ -36,7 +36,7 @@ from keel.mesh.monitoring.deciding.liveness import Liveness
 from keel.mesh.monitoring.deciding.mesh_report import MeshReport
 from keel.mesh.monitoring.problems.catalog import ALARMS, of_failure, warn
 from keel.mesh.monitoring.problems.codes import Code
-from keel.mesh.monitoring.problems.problem import Problem
+from keel.mesh.monitoring.problems.problem import Problem, Severity
 from keel.mesh.node import clock_skew
 from keel.ports.etcd import Alarm
 from keel.results import rule_names
@@ -84,6 +84,18 @@ def add_to(
     return tuple(_with_effect_on_signing(warning, mesh, etcd) for warning in warnings)
 
 
+def _client_refused(mesh: MeshReport, machine: str, detail: str) -> Problem:
+    """A refusal of a declared service is critical, so the other members show it too."""
+    members = (member for member in mesh.node.view.members if member.display == machine)
+    names = " or ".join(name for member in members for name in member.facts.etcd_clients)
+    if not names:
+        return warn(Code.CLIENT_REFUSED, subject=machine, detail=detail)
+    remedy = f"restart the service {names} on {machine}, or another program there with old files"
+    detail = f"probably the service {names}, {detail}"
+    refused = warn(Code.CLIENT_REFUSED, subject=machine, detail=detail, remedy=remedy)
+    return replace(refused, severity=Severity.CRITICAL)
+
+
 def _etcd_warnings(mesh: MeshReport, etcd: EtcdReport, now: datetime) -> Iterator[Problem]:
     causes = [*_availability(mesh, etcd), *_membership(mesh, etcd), *_signer(etcd)]
     yield from causes
@@ -99,7 +111,7 @@ def _etcd_warnings(mesh: MeshReport, etcd: EtcdReport, now: datetime) -> Iterato
     yield from _certificates(etcd, now)
     for machine, last, error in etcd.refused_clients or ():
         detail = f"last at {codec.time_text(last)}: {error}"
-        yield warn(Code.CLIENT_REFUSED, subject=machine, detail=detail)
+        yield _client_refused(mesh, machine, detail)
     if etcd.rotation is not None and etcd.signer == mesh.node.name:  # One alert is enough.
         yield from _rotation(etcd.rotation, now)
     if etcd.package is not None and etcd.in_cluster:

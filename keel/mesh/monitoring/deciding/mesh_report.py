@@ -19,6 +19,7 @@ from keel.mesh.node.unit_states import OwnUnits
 from keel.mesh.reach import tolerance
 from keel.mesh.reach.sites import Site
 from keel.mesh.reach.tolerance import LastPath
+from keel.mesh.services.instances import Seen
 from keel.ports import WgDevice, WgPeerState
 from keel.results.errors import Refused
 from keel.values.types import Endpoint, SigningKey
@@ -75,6 +76,8 @@ class MeshReport(Struct, frozen=True, kw_only=True, dict=True):
     recovery: RecoverySummary
     sites: tuple[Site, ...] = ()
     checks: tuple[CheckResult, ...] = ()
+    services: Seen | None = None  # None unless the registrar runs.
+    service_units: Mapping[SigningKey, Mapping[str, str]] = {}  # by member and service, if known
     failed_lookups: Mapping[str, Mapping[str, str]] = {}
     """For each member's name, the host names whose last lookup has failed, with the reason."""
     failing_services: Mapping[str, str] = {}  # Why this node's channel or worker does not serve.

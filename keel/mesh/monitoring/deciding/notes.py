@@ -9,7 +9,7 @@ from itertools import combinations
 
 from keel.mesh.etcdstate import remedies
 from keel.mesh.membership.members import call_old, join_names
-from keel.mesh.monitoring.deciding import etcd_space, missing_settings, site_status
+from keel.mesh.monitoring.deciding import etcd_space, missing_settings, service_status, site_status
 from keel.mesh.monitoring.deciding.etcd_report import EtcdReport, Role
 from keel.mesh.monitoring.deciding.liveness import Liveness
 from keel.mesh.monitoring.deciding.mesh_report import THEFT_REMEMBERED, MeshReport, fault_tolerance
@@ -40,6 +40,7 @@ def detect(mesh: MeshReport, etcd: EtcdReport, warnings: Collection[Problem]) ->
         yield limited_tolerance(sorted(map(mesh.node.name_of, limited_by)))
     yield from site_status.advice(mesh, etcd)
     yield from missing_settings.advice(mesh)
+    yield from service_status.advice(mesh)
     yield from etcd_space.advice(etcd, mesh.node.name)
     yield from _frequent_pauses(etcd)
     if gap := mesh.local.recovery_gap:

@@ -20,7 +20,7 @@ from keel.mesh.etcd.rotation.phases import RotationSummary
 from keel.mesh.etcd_ids import id_text
 from keel.mesh.etcdpki import certs
 from keel.mesh.membership import ipv4_addresses, roster
-from keel.mesh.monitoring.deciding import notes, site_status
+from keel.mesh.monitoring.deciding import notes, service_status, site_status
 from keel.mesh.monitoring.deciding.check_results import CheckState
 from keel.mesh.monitoring.deciding.etcd_report import ROOT, ClusterPhase, EtcdReport, Role
 from keel.mesh.monitoring.deciding.liveness import Liveness
@@ -196,6 +196,7 @@ class Status(Struct, frozen=True, kw_only=True):
     rotation: RotationSummary | None
     recovery: RecoverySummary
     checks: tuple[CheckRow, ...] = ()
+    services: tuple[service_status.ServiceRow, ...] = ()
     warnings: tuple[Problem, ...]
     problems_elsewhere: tuple[Problem, ...]
     advice: tuple[Problem, ...]
@@ -273,6 +274,7 @@ def summarize(
         rotation=etcd.rotation,
         recovery=mesh.recovery,
         checks=tuple(CheckRow(name=c.name, state=c.state, text=c.text) for c in mesh.checks),
+        services=tuple(service_status.rows(mesh)),
         warnings=shown_warnings,
         problems_elsewhere=tuple(one for one in shown_notes if not one.is_advice),
         advice=tuple(one for one in shown_notes if one.is_advice),

@@ -12,6 +12,7 @@ from keel.mesh.monitoring.deciding import (
     etcd_warnings,
     local_warnings,
     path_warnings,
+    service_status,
     silent_members,
     site_outage,
 )
@@ -51,6 +52,7 @@ def detect(spec: Spec, mesh: MeshReport, etcd: EtcdReport, now: datetime) -> tup
     found = etcd_warnings.add_to(mesh_warnings(spec, mesh, now), spec, mesh, etcd, now)
     found = site_outage.add_to(found, mesh, etcd, now)
     found += tuple(disk_warnings.warnings(mesh.node.view, etcd))
+    found += tuple(service_status.warnings(mesh, etcd))
     if etcd.unverified_successor and mesh.node.me:
         return (_replaced_signer(etcd.unverified_successor), *found)
     return found

@@ -21,6 +21,7 @@ from keel.mesh.monitoring.observing import (
     local_status,
     own_services,
     recovery_status,
+    service_reports,
 )
 from keel.mesh.monitoring.observing.member_health import Survey
 from keel.mesh.node import (
@@ -126,8 +127,11 @@ def collect(
     silent = [report.member.key for report in reports if report.member.key not in hellos]
     own_units = units.inspect_units(host)
     can_serve = own_units.listens and device is not None and node.address in device.addresses
+    services = service_reports.seen(host, node)
     return MeshReport(
         checks=checks.current(host),
+        services=services,
+        service_units=service_reports.units(host, spec, node, services),
         recovery=recovery,
         node=node,
         device=device,

@@ -37,6 +37,7 @@ class When(Enum):
     MEMBER_IS_LOST_RELAY = auto()
     MEMBER_IS_DEAD_NAMESAKE = auto()
     MEMBER_IS_AWAITED = auto()
+    INSTANCES_ARE_ON_SILENT_MEMBERS = auto()
 
     # Clocks
     OWN_CLOCK_IS_OUTVOTED = auto()

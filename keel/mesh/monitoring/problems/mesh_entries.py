@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 
-from keel.mesh.monitoring.problems.codes import BLOCKED_TRAFFIC, Code
+from keel.mesh.monitoring.problems.codes import BLOCKED_TRAFFIC, SILENT_MEMBER, Code
 from keel.mesh.monitoring.problems.links import Links, When, always
 from keel.mesh.monitoring.problems.problem import AT_ONCE, Entry, Scope, Topic, critical, warning
 from keel.mesh.node.clock_skew import RESTART_NTP
@@ -229,6 +229,24 @@ ENTRIES: Mapping[Code, Entry] = {
     Code.CHECK_FAILED: critical(  # The check's state sets the severity.
         "the check {subject} has the state {detail}",
         "fix the cause, then run `keel mesh checks`. The checks are in /etc/keel/checks.d",
+    ),
+    Code.SERVICE_UNHEALTHY: critical(  # It is only a warning while an instance is healthy.
+        "the service {subject} has {detail}",
+        scope=Scope.MESH,
+        explained_by=dict.fromkeys(
+            (Code.SITE_CUT_OFF, Code.SITE_OFFLINE, Code.ALL_SILENT, *sorted(SILENT_MEMBER)),
+            When.INSTANCES_ARE_ON_SILENT_MEMBERS,
+        ),
+    ),
+    Code.SERVICE_PORTS_DIFFER: warning(
+        "the service {subject} has one name, but several ports: {detail}",
+        "give services.{subject}.port the same value on these members, and run `keel spec apply`",
+        scope=Scope.MESH,
+    ),
+    Code.REGISTRAR_FAILS: warning(
+        "this node does not update the services' {subject}: {detail}",
+        "fix that problem. If keel must not change the file, set network.hosts_file: off in"
+        " /etc/keel/spec.yaml, and run `keel spec apply`",
     ),
     Code.HEARTBEAT_FAILED: warning(
         "the last request to monitor.heartbeat failed: {detail}",

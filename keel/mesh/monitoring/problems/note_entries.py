@@ -39,6 +39,15 @@ ENTRIES: Mapping[Code, Entry] = {
     Code.MEMBER_WITHOUT_IPV4: advice(
         "network.ipv4_range is set on {detail}, but no IPv4 packet of the mesh reaches {subject}"
     ),
+    Code.MEMBER_WITHOUT_NAMES: advice(
+        "the services have no names on {subject}, whose keel is of an earlier release",
+        "upgrade keel on {subject}",
+    ),
+    Code.SERVICE_ENDED: advice(
+        "only a removed member has declared {detail}",
+        "install the program on another member, and run `keel spec copy {subject}` there. This"
+        " advice ends 30 days after the removal",
+    ),
     Code.ETCD_ELECTIONS: advice(
         "etcd has elected {detail} leaders in the last hour, and each election pauses the writes",
         "run `keel mesh log` to see the times, and `keel mesh doctor` to test links and disk",

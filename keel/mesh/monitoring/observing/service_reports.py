@@ -1,0 +1,33 @@
+"""Reads what this node's registrar knows, for the status. A mesh without services costs no call."""
+
+from collections.abc import Mapping
+
+from keel.mesh.node import store
+from keel.mesh.node.store import Node
+from keel.mesh.services import declarations, instances
+from keel.mesh.services.instances import Seen
+from keel.mesh.services.reports import PASSING
+from keel.places.unit_names import REGISTRAR_UNIT
+from keel.ports import Host
+from keel.spec.model import Spec
+from keel.values.types import SigningKey
+
+
+def seen(host: Host, node: Node) -> Seen | None:
+    """The file of a registrar that has ended is outdated."""
+    if instances.are_declared(node) and host.units.state(REGISTRAR_UNIT).active == "active":
+        return store.load_optional(host, Seen, host.paths.services_seen)
+    return None
+
+
+def units(
+    host: Host, spec: Spec, node: Node, found: Seen | None
+) -> Mapping[SigningKey, Mapping[str, str]]:
+    """Return the services' units on each member that reports a fault, for the hints."""
+    listings = found.listings.items() if found else ()
+    declared = {
+        key: spec.services if key == node.key else declarations.services_of(host, key)
+        for key, listing in listings
+        if not PASSING.issuperset(listing.values())
+    }
+    return {key: {name: one.unit for name, one in its.items()} for key, its in declared.items()}
