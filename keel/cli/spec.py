@@ -9,6 +9,8 @@ from typing import Any
 from keel.cli import remove, render
 from keel.cli.command_types import NOTHING_TO_DO, Report, argument, changes, reads, report
 from keel.mesh.etcd.local import data_transfer
+from keel.mesh.monitoring.deciding import service_status
+from keel.mesh.monitoring.observing import service_reports
 from keel.mesh.node import hosts_file, pending_change, sandbox, spec_file, store
 from keel.mesh.reconcile import apply as apply_flow, diff as differences, settings_table, spec_plan
 from keel.mesh.reconcile.settings_table import Setting, Source
@@ -134,10 +136,18 @@ def apply(host: Host) -> Report:
     spec = spec_file.read_strict(host)
     old_port = _old_port(apply_flow.compare(host).differences, spec)
     spec_file.make_durable(host)
-    applied = report_applied(host, apply_flow.apply(host))
+    done = apply_flow.apply(host)
+    applied = report_applied(host, done)
     is_complete = not applied.notes and applied.exit is Exit.DONE and store.load(host) is not None
     taken = _name_settings(spec) if is_complete else ()
-    return replace(applied, notes=(*applied.notes, *taken, *old_port))
+    return replace(applied, notes=(*applied.notes, *taken, *old_port, *_services(host, spec, done)))
+
+
+def _services(host: Host, spec: model.Spec, done: Done[apply_flow.Applied]) -> Iterator[str]:
+    if spec.services and any(one.action == differences.Action.SERVICES for one in done.value.steps):
+        node = store.require(host)
+        own = service_reports.await_listing(host, spec, node)
+        yield from service_status.after_apply(spec, node.name, own)
 
 
 def _name_settings(spec: model.Spec) -> tuple[str, ...]:

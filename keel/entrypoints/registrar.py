@@ -13,7 +13,7 @@ from keel.entrypoints.composition_root import compose
 from keel.mesh.node import store
 from keel.mesh.services import registry
 from keel.mesh.services.registrar import Registrar
-from keel.ports import Deadline
+from keel.ports import Deadline, Host
 from keel.system.service_sockets import UdpAndTcp
 
 NAMES_SECONDS = 15.0  # Another program may have removed the block.
@@ -23,7 +23,11 @@ WATCHDOG_SECONDS = 5.0
 def run() -> int:
     """Serve until no member declares a service."""
     host = compose(verbose=False, stderr=sys.stderr)
-    registrar = Registrar(host, UdpAndTcp(host.clock, store.require(host).address), _spawn)
+    with UdpAndTcp(host.clock, store.require(host).address) as sockets:
+        return _serve(host, Registrar(host, sockets, _spawn))
+
+
+def _serve(host: Host, registrar: Registrar) -> int:
     registrar.step(0.0)
     for_names, for_keys = threading.Event(), threading.Event()
     writers = [

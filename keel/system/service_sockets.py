@@ -5,6 +5,7 @@ import socket
 from collections.abc import Iterator
 from contextlib import suppress
 from ipaddress import IPv4Address, IPv6Address
+from typing import Self
 
 from keel.ports import CHANNEL_PORT, Clock, Deadline
 from keel.system import http_answer
@@ -24,6 +25,12 @@ class UdpAndTcp:
         self._udp = socket.socket(socket.AF_INET6, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
         self._udp.setsockopt(socket.IPPROTO_IP, IP_FREEBIND, 1)
         self._udp.bind((address.compressed, port))
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._udp.close()
 
     def send(self, address: IPv6Address, raw: bytes) -> None:
         with suppress(OSError):

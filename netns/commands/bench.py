@@ -42,6 +42,7 @@ from netns.benches import (
     relay,
     replacement,
     rotation,
+    services,
     weight,
     writes,
 )
@@ -87,6 +88,8 @@ class Part(StrEnum):
     POSTGRESQL_FAST = "postgresql-fast"
     POSTGRESQL_UPKEEP = "postgresql-upkeep"
     POSTGRESQL_BACKUP = "postgresql-backup"
+    SERVICES = "services"
+    SERVICES_IDLE = "services-idle"
     ALERT = "alert"
     REPLACE = "replace"
     KEYS = "keys"
@@ -125,6 +128,9 @@ parts:
              pause in an update, commits lost with all machines, and the cost of port and archiving
   postgresql-backup
              duration of a backup and of a restore of 1 GB, compared with plain pgBackRest
+  services   time until another member knows of a service's stop, crash or start, compared with Consul
+  services-idle
+             CPU time and traffic of 5 and 50 services, on three members and on nine
   alert      time from the loss of the quorum to the alert
   replace    time from `keel mesh replace` of a dead signer to three voters
   keys       duration of `compare` and of a restore's dry run with many keys
@@ -172,7 +178,7 @@ def wanted(argv: Sequence[str]) -> Wanted:
         type=float,
         default=STABLE_SECONDS,
         metavar="SECONDS",
-        help=f"run `writes`, `traffic` and `journal` this long (default: {STABLE_SECONDS:g})",
+        help=f"run each part that measures a rate this long (default: {STABLE_SECONDS:g})",
     )
     top.add_argument(
         "--idle",
@@ -254,6 +260,8 @@ def measure(asked: Wanted) -> Iterator[Row]:
         Part.TRAFFIC: idle_traffic,
         Part.JOURNAL: logged,
         Part.ALERT: alerted,
+        Part.SERVICES: registered,
+        Part.SERVICES_IDLE: registered_and_idle,
         Part.KEYS: many_keys,
         Part.CLIENT: client_and_restores,
     }
@@ -415,6 +423,24 @@ def alerted(asked: Wanted) -> list[Row]:
             lab.set_link(name, STANDARD)
         describe(lab)
         return alert.measure(lab, THREE, asked.rounds, out)
+
+
+def registered(asked: Wanted) -> list[Row]:
+    with BenchLab(f"{_instance()}-services") as lab:
+        lab.up(members=len(THREE), link=SHORT)
+        mesh.join_all(lab, THREE)
+        for name in THREE:
+            lab.set_link(name, STANDARD)
+        describe(lab)
+        return services.measure(lab, THREE, asked.rounds, out)
+
+
+def registered_and_idle(asked: Wanted) -> Iterator[Row]:
+    """Measure on a fast link, so that no retransmission counts as traffic."""
+    for count in (3, 9):
+        with BenchLab(f"{_instance()}-services") as lab:
+            lab.up(members=count, link=SHORT)
+            yield from services.costs(lab, names(count), asked.stable)
 
 
 def replaced(asked: Wanted) -> Row:

@@ -14,9 +14,10 @@ from netns.commands.cli import EXPECTED
 from netns.images import build
 from netns.images.sources import CHECKOUT
 from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name, names, node
 from netns.scenario import STANDARD, ping
-from netns.steps import mesh
+from netns.steps import mesh, services
 
 MEMBERS = 3
 PAGE = CHECKOUT / "build" / "status.html"
@@ -57,6 +58,7 @@ def demo(lab: Lab) -> None:
     sys.stdout.write(f"Round trip from {everyone[0]} to {everyone[-1]} (min/avg/max): {pings}\n")
     form(lab, everyone)
     page = show_status(lab, everyone[0])
+    find_service(lab, everyone)
     title(f"Finished in {time.monotonic() - begun:.0f} s")
     sys.stdout.write(
         "The containers are still running.\n"
@@ -86,6 +88,19 @@ def form(lab: Lab, everyone: tuple[Name, ...]) -> None:
     etcdctl = 'eval "$(keel mesh etcd env)"; etcdctl'
     show(lab, first, f"{etcdctl} put greeting 'hello from {first}'")
     show(lab, last, f"{etcdctl} get greeting")
+
+
+def find_service(lab: Lab, everyone: tuple[Name, ...]) -> None:
+    first, *others = everyone
+    title(f"Declaring a web service on {' and '.join(others)}, and finding it by name on {first}")
+    for name in others:
+        services.install(lab, name)
+        section = f"services: {{shop: {{port: {services.PORT}}}}}"
+        show(lab, name, f"echo '{section}' >>{services.SPEC}; keel spec apply")
+    what = f"{first} to know both instances"
+    lab.wait(lambda: len(services.resolved(lab, first)) == len(others), PATIENCE_SECONDS, what)
+    show(lab, first, f"getent hosts {services.NAME}")
+    show(lab, first, f"curl --silent http://{services.NAME}:{services.PORT}")
 
 
 def show_status(lab: Lab, name: Name) -> Path:

@@ -1,10 +1,12 @@
 """kube-apiserver, Vault, Traefik and CoreDNS run with the settings of docs/applications.md. Each
 serves new data after a renewal, the leader's death and a new root. A restore has the effects that
-the manual describes. The first run needs micromamba."""
+the manual describes. Traefik and CoreDNS also follow a declared service. The first run needs
+micromamba."""
 
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
@@ -12,11 +14,12 @@ from functools import partial
 from typing import NamedTuple
 
 from netns import clock
+from netns.images import sources
 from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
-from netns.network.topology import Family, names
+from netns.network.topology import Family, Name, names
 from netns.scenario import Report
-from netns.steps import etcdcluster, month
+from netns.steps import etcdcluster, month, services
 from netns.steps.applications import CoreDNS, Kubernetes, Program, Traefik, Vault
 from netns.steps.postgresql import move_etcd_leader
 
@@ -26,6 +29,7 @@ FAMILY = Family.IPV4
 
 A, B, C = EVERYONE = names(3)
 ETCD = ("keel", "mesh", "etcd")
+SERVICES_PAGE = sources.CHECKOUT / "docs/services.md"
 Data = Mapping[str, int | None]
 IN_SNAPSHOT: Data = {"changed": 1, "deleted": 2, "added": None}
 AFTER_SNAPSHOT: Data = {"changed": 3, "deleted": None, "added": 4}
@@ -42,6 +46,7 @@ def run(lab: Lab, report: Report) -> None:
     programs = Programs(Kubernetes(lab, A), Vault(lab, A), Traefik(lab, A), CoreDNS(lab, A))
     set_up(lab, report, programs)
     renewal(lab, report, programs)
+    declared_service(lab, report)
     death_of_the_leader(lab, report, programs)
     new_root(lab, report, programs)
     restore(lab, report, programs)
@@ -52,6 +57,8 @@ def set_up(lab: Lab, report: Report, programs: Programs) -> None:
     for program in programs:
         program.install()
     month.create_mesh(lab, EVERYONE)
+    declarations = "".join(program.declaration for program in programs)
+    lab.exec(A, ["sh", "-c", f"cat >>{services.SPEC}"], input=f"services:\n{declarations}")
     for program in programs:
         lab.exec(A, clock.shifted(program.credentials_command, month.MADE))
     month.form_cluster(lab, report, EVERYONE)
@@ -74,6 +81,30 @@ def renewal(lab: Lab, report: Report, programs: Programs) -> None:
         month.return_to_today(lab, EVERYONE)
         lab.wait(is_renewed, PATIENCE_SECONDS, "the renewals and their restarts")
         expect_working(report, programs, "renewed")
+
+
+def declared_service(lab: Lab, report: Report) -> None:
+    """The key for Traefik is that of docs/services.md."""
+    (line,) = re.findall(r"^ +(traefik/.*)$", SERVICES_PAGE.read_text(), re.MULTILINE)
+    key, value = line.split(": ")
+    for name in (B, C):
+        services.install(lab, name)
+        services.declare(lab, name, shop={"port": services.PORT, "keys": {key: value}})
+    etcdcluster.put(lab, A, "traefik/http/routers/shop/rule", "Path(`/shop`)")
+    etcdcluster.put(lab, A, "traefik/http/routers/shop/service", "shop")
+
+    def are_served(*members: Name) -> bool:
+        proxied = lab.exec(A, ["curl", "--silent", *4 * ["127.0.0.1/shop"]], check=False).stdout
+        lookup = ["getent", "-s", "dns", "ahostsv6", f"{services.NAME}."]
+        found = {line.split()[0] for line in lab.exec(A, lookup, check=False).stdout.splitlines()}
+        addresses = {etcdcluster.address(lab, name) for name in members}
+        return set(proxied.split()) == set(members) and found == addresses
+
+    lab.wait(partial(are_served, B, C), PATIENCE_SECONDS, "both programs to serve both instances")
+    lab.exec(B, ["systemctl", "stop", "shop"])
+    report.expect(are_served(C), "when b's program has stopped, Traefik and CoreDNS have only c")
+    for name in (B, C):
+        services.declare(lab, name)
 
 
 def death_of_the_leader(lab: Lab, report: Report, programs: Programs) -> None:
@@ -104,7 +135,7 @@ def new_root(lab: Lab, report: Report, programs: Programs) -> None:
     vault.unseal()
     expect_working(report, programs, "both-roots")
     with without_restart(report, [vault]):
-        phase = etcdcluster.rotate(lab, A, "drop-old", "--follow")["phase"]
+        phase = etcdcluster.rotate(lab, A, "drop-old", "--follow", "--yes")["phase"]
         report.expect(phase == "idle", "etcd trusts only the new root")
         expect_working(report, programs, "new-root")
 

@@ -136,11 +136,25 @@ def rotate(lab: Lab, report: Report) -> None:
     is_named = "command of proxy on a, b, c" in plan and "restart stale on b, c" in plan
     report.expect(is_named, f"the plan names both kinds of program: {plan}")
     begun = time.monotonic()
-    for step in ("start", "drop-old"):
-        argv = ["keel", "mesh", "etcd", "rotate-ca", step, "--follow"]
+    for step, *options in (("start",), ("drop-old", "--yes")):
+        if options:
+            expect_question(lab, report)
+        argv = ["keel", "mesh", "etcd", "rotate-ca", step, "--follow", *options]
         said = lab.exec(A, argv, timeout=3 * PATIENCE_SECONDS).stderr
         report.expect("proxy has its turn on a" in said, f"{step} names the slow command")
     report.note(f"the rotation took {time.monotonic() - begun:.0f} s")
+
+
+def expect_question(lab: Lab, report: Report) -> None:
+    """etcd is refusing the programs without a command."""
+    argv = ["keel", "mesh", "etcd", "rotate-ca", "drop-old"]
+
+    def is_named() -> bool:
+        return "etcd is refusing a client on c" in lab.exec(A, [*argv, "--dry-run"]).stderr
+
+    lab.wait(is_named, PATIENCE_SECONDS, "the dry run to name the client")
+    done = lab.exec(A, argv, check=False)
+    report.expect(done.returncode == 3, f"drop-old changes nothing: {done.stderr}")
 
 
 def outages(lab: Lab, name: Name) -> list[tuple[float, float]]:

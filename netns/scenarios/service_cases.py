@@ -1,6 +1,6 @@
-"""Services on a member without etcd, on a learner, and with only IPv4. The names and keys survive
-an editor, a deletion and a false key, and an idle mesh writes nothing. A program that breaks stops
-keel's restarts. At a shutdown, an ordinary program can still use etcd.
+"""Services on a member without etcd, behind a firewall, and with only IPv4. The names and keys
+survive an editor, a deletion and a false key, and an idle mesh writes nothing. A program that
+breaks stops keel's restarts. At a shutdown, an ordinary program can still use etcd.
 
 In the mixed variant, c has the previous release, and the status says that it lacks the names.
 """
@@ -28,6 +28,15 @@ MIXED = HOSTS
 SHOP = {"port": services.PORT, "check": "/ready", "keys": {"shops/{member}": "{member}.keel"}}
 IDLE_SECONDS = 20.0  # more than every period of the registrar
 WRITTEN = "stat -c %y /etc/hosts /run/keel/services.json /run/keel/services"
+ONLY_REPLIES = """\
+table inet strict {
+  chain input {
+    type filter hook input priority filter;
+    iifname "keel0" meta l4proto udp ct state new drop
+  }
+}
+"""
+"""Like the manual's rules for ufw, this admits no UDP port inside the mesh."""
 FAREWELL = """\
 [Service]
 Type=oneshot
@@ -47,7 +56,6 @@ def run(lab: Lab, report: Report) -> None:
     idle(lab, report)
     false_keys(lab, report, addresses)
     edited_file(lab, report, addresses)
-    learner(lab, report)
     broken_program(lab, report)
     shutdown(lab, report)
     only_ipv4(lab, report)
@@ -59,6 +67,7 @@ def set_up(lab: Lab, report: Report) -> list[str]:
     lab.exec(D, [*mesh.JOIN, "--no-etcd"], input=f"{mesh.invite(lab, A)}\n")
     etcdcluster.wait_for_voters(lab, VOTERS)
     mesh.wait_until_whole(lab, EVERYONE)
+    lab.exec(B, ["nft", "-f", "-"], input=ONLY_REPLIES)
     said = services.declare(lab, A, shop=SHOP)
     report.expect("shop.service is not installed" in said, f"before the program exists: {said}")
     for name in HOSTS:
@@ -89,9 +98,11 @@ def false_keys(lab: Lab, report: Report, addresses: list[str]) -> None:
     services.expect_keys(lab, report, A, HOSTS, "the revoked leases are back")
     false = json.dumps({"host": "2001:db8::1", "port": services.PORT})
     etcdcluster.put(lab, A, f"{services.KEYS}b", false)
-    report.expect(services.resolved(lab, A) == set(addresses), "a false key changes no name")
+    etcdcluster.put(lab, A, f"{services.KEYS}stranger", false)
     what = "b to correct its key"
     lab.wait(lambda: etcdcluster.get(lab, A, f"{services.KEYS}b") != false, PATIENCE_SECONDS, what)
+    report.expect(services.resolved(lab, A) == set(addresses), "a false key changes no name")
+    etcdcluster.etcdctl(lab, A, "del", f"{services.KEYS}stranger")
 
 
 def edited_file(lab: Lab, report: Report, addresses: list[str]) -> None:
@@ -102,15 +113,6 @@ def edited_file(lab: Lab, report: Report, addresses: list[str]) -> None:
     lab.exec(B, ["rm", "/run/shop-sick"])
     services.expect_name(lab, report, EVERYONE, addresses, "the check passes again")
     report.expect(bool(services.resolved(lab, A, "printer")), "the operator's line stays")
-
-
-def learner(lab: Lab, report: Report) -> None:
-    """The signer's tend would promote b, so that tend is held."""
-    etcdcluster.rejoin_as_learner(lab, B)
-    lab.exec(B, ["systemctl", "restart", "keel-registrar"])
-    etcdcluster.etcdctl(lab, A, "del", f"{services.KEYS}b")
-    services.expect_keys(lab, report, A, HOSTS, "b writes its key after its recovery")
-    etcdcluster.wait_for_voters(lab, VOTERS)
 
 
 def broken_program(lab: Lab, report: Report) -> None:
@@ -152,7 +154,12 @@ def shutdown(lab: Lab, report: Report) -> None:
 
 def only_ipv4(lab: Lab, report: Report) -> None:
     services.install(lab, D, "old", "0.0.0.0", 8081)
-    services.declare(lab, D, old={"port": 8081})
+    services.declare(lab, D, shop=SHOP, old={"port": 8081})
+
+    def is_explained() -> bool:
+        return any("port 8081 is closed" in one["text"] for one in mesh.status(lab, A)["warnings"])
+
+    lab.wait(is_explained, PATIENCE_SECONDS, "a to say that the port is closed")
     warning = hints.expect_raised(lab, report, A, "service-unhealthy")
     for name in (A, D):
         lab.exec(name, ["sed", "-i", "s|^network:$|&\\n  ipv4_range: 10.77.0.0/16|", services.SPEC])

@@ -1,5 +1,5 @@
-"""A service runs on three sites, one of them behind NAT. A client on each member uses only the name,
-and never repeats a request.
+"""A service runs on three sites, one of them behind NAT. A client on each member uses only the
+name, and never repeats a request.
 
 No request fails during a restart of each instance, a reboot of each member, and a whole rotation.
 Then the name follows a crash, a cut site, a lost quorum and the replacement of a machine.

@@ -20,6 +20,7 @@ from netns.steps import etcdcluster
 
 MANUAL = sources.CHECKOUT / "docs/applications.md"
 CURL = ("curl", "--silent", "--fail", "--max-time", "30")
+APPLY = ["keel", "spec", "apply"]
 UNIT = """\
 [Service]
 User={name}
@@ -42,8 +43,9 @@ class Program(ABC):
         self.member = member
         page = MANUAL.read_text()
         section = page.split(f"\n### {self.title}\n")[1].split("\n##")[0]
-        blocks = re.findall(r"^```\n(.*?)^```$", section, re.MULTILINE | re.DOTALL)
-        self.credentials_command = shlex.split(blocks[0])
+        blocks = re.findall(r"^```(?:yaml)?\n(.*?)^```$", section, re.MULTILINE | re.DOTALL)
+        self.declaration = blocks[0].partition("services:\n")[2]
+        self.credentials_command = APPLY if self.declaration else shlex.split(blocks[0])
         self.settings: str = blocks[1]
         (self.version,) = re.findall(rf"^\| \[{self.title}\]\S+ ([\d.]+) ", page, re.MULTILINE)
 
@@ -102,7 +104,7 @@ class Kubernetes(Program):
         self.lab.put(self.member, "/etc/kubernetes/tokens", "lab,lab,1,system:masters\n")
         return [
             *self.settings.split(),
-            "--bind-address=127.0.0.1",
+            "--bind-address=::",
             f"--advertise-address={self.lab.address(self.member)}",
             f"--cert-dir=/var/lib/{self.name}",
             "--service-cluster-ip-range=10.96.0.0/24",
@@ -195,7 +197,7 @@ class Traefik(Program):
 
     def configure(self) -> list[str]:
         own = "global: {checkNewVersion: false}\nping: {manualRouting: true}\n"
-        own += 'entryPoints: {web: {address: "127.0.0.1:80"}}\n'
+        own += 'entryPoints: {web: {address: ":80"}}\n'
         self.lab.put(self.member, "/etc/traefik.yml", self.settings + own)
         return ["--configFile=/etc/traefik.yml"]
 

@@ -45,7 +45,8 @@ def install(
 
 def declare(lab: Lab, name: Name, **services: dict[str, object]) -> str:
     """Replace the section `services`, apply the spec, and return what that command has printed."""
-    script = f"sed -i '/^services:/d' {SPEC}; cat >>{SPEC}; keel spec apply 2>&1"
+    edit = f"(sed '/^services:/d' {SPEC}; cat) >{SPEC}.new; mv {SPEC}.new {SPEC}"
+    script = f"umask 027; {edit}; keel spec apply 2>&1"
     section = f"services: {json.dumps(services)}\n" if services else ""
     return lab.exec(name, ["sh", "-euc", script], input=section).stdout
 

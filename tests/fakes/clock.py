@@ -4,7 +4,8 @@ import heapq
 import itertools
 import math
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from pathlib import Path
@@ -28,6 +29,7 @@ class VirtualClock:
         self._order = 0
         self._target = 0.0
         """When the current sleep ends."""
+        self._stands_still = False
 
     def now(self) -> datetime:
         return self._start + timedelta(seconds=self._elapsed)
@@ -36,6 +38,8 @@ class VirtualClock:
         return self._elapsed
 
     def sleep(self, seconds: float) -> None:
+        if self._stands_still:
+            return
         # Rounding must not swallow a tiny sleep, because a loop may be waiting for its deadline.
         step = max(seconds, math.ulp(self._elapsed)) if seconds > 0 else 0.0
         self._target = target = self._elapsed + step
@@ -44,6 +48,15 @@ class VirtualClock:
             self._elapsed = max(self._elapsed, due)
             event()
         self._elapsed = max(self._elapsed, target)
+
+    @contextmanager
+    def standing_still(self) -> Iterator[None]:
+        """A sleep takes no time, as for a thread whose waits delay no other thread."""
+        self._stands_still = True
+        try:
+            yield
+        finally:
+            self._stands_still = False
 
     def leap(self, seconds: float) -> None:
         """Jump ahead without running any event; pending events are postponed by as much."""

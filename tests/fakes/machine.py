@@ -102,6 +102,11 @@ def _mask(unit: FakeUnit) -> str:
     return ("masked-runtime" if unit.until_boot else "masked") if unit.masked else ""
 
 
+def _unless_missing(unit: str) -> str:
+    """Of the operator's units, only those that a test enables are installed."""
+    return "disabled" if unit.startswith(("keel-", "etcd.")) else ""
+
+
 class FakeUnits:
     """A fake systemd. The hooks in `on_start` and `on_stop` stand for a unit's program.
 
@@ -140,7 +145,7 @@ class FakeUnits:
             sub="start-pre" if found.starting else "running" if found.active else "dead",
             main_pid=1000 + found.starts if found.active and not found.starting else 0,
             invocation_id=f"{found.starts:032x}" if found.starts else "",
-            enabled=_mask(found) or ("enabled" if is_enabled else "disabled"),
+            enabled=_mask(found) or ("enabled" if is_enabled else _unless_missing(unit)),
             stale=found.stale,
             runs=found.runs,
             comes_up=found.comes_up,

@@ -5,7 +5,15 @@ from ipaddress import IPv4Address, IPv6Address, IPv6Network
 import pytest
 from hypothesis import given, strategies
 
-from keel.mesh.node.hosts_block import BEGIN, END, misdirected_names, moves_other_lines, with_block
+from keel.mesh.node.hosts_block import (
+    BEGIN,
+    END,
+    misdirected_names,
+    moves_other_lines,
+    with_block,
+    with_services,
+    without_blocks,
+)
 
 A = b"fd00::a a.keel a\n"
 B = b"fd00::b b.keel b\n"
@@ -151,3 +159,23 @@ def test_a_line_for_ipv4_with_an_added_name_is_the_operator_s():
     old = OPEN + A + b"10.77.0.5 a.keel a\n" + mine + B + CLOSE
     assert mine in with_block(old, TWO, hostname="this", ipv4={"a": IPv4Address("10.77.0.5")})
     assert removed(old) == mine
+
+
+ON = (b"fd00::a  shop.service.keel", b"10.77.0.1  shop.service.ipv4.keel")
+OFF = (b"#fd00::a shop.service.keel", b"#10.77.0.1 shop.service.ipv4.keel")
+
+
+@pytest.mark.parametrize("name", FILES)
+def test_the_two_blocks_leave_each_other_and_the_file_alone(name):
+    original, with_members = FILES[name]
+    both = with_services(with_members, ON)
+    assert written(both) == both == with_services(with_services(both, OFF), ON)
+    assert with_services(both, ()) == with_members
+    assert without_blocks(both) == original
+
+
+def test_a_change_of_health_moves_no_line():
+    on, off = (with_services(DEBIAN, lines) + MINE for lines in (ON, OFF))
+    assert with_services(on, OFF) == off
+    assert not moves_other_lines(on, off)
+    assert moves_other_lines(on, with_services(on, ON[:1]))

@@ -7,6 +7,7 @@ import pytest
 from keel.mesh.monitoring.deciding.causes import CONDITIONS, mark
 from keel.mesh.monitoring.deciding.disk_warnings import OWN_DISK
 from keel.mesh.monitoring.deciding.liveness import Liveness
+from keel.mesh.monitoring.deciding.service_status import MEMBERS_SILENT
 from keel.mesh.monitoring.deciding.situation import situations
 from keel.mesh.monitoring.problems.catalog import CATALOG, finding, note, warn
 from keel.mesh.monitoring.problems.codes import Code
@@ -87,6 +88,10 @@ HOLDS = {
     When.MEMBER_IS_LOST_RELAY: ([C_DOWN, B_DOWN], RELAYED),
     When.MEMBER_IS_DEAD_NAMESAKE: ([TWICE, B_DOWN], {"down": "b", "namesake": "c"}),
     When.MEMBER_IS_AWAITED: ([WAITS, B_DOWN], {"down": "b", "waiting": waits_for("b")}),
+    When.INSTANCES_ARE_ON_SILENT_MEMBERS: (
+        [warn(Code.SERVICE_UNHEALTHY, reason=MEMBERS_SILENT), B_DOWN],
+        {"down": "b"},
+    ),
     When.SUCCESSOR_IS_UNVERIFIED: ([ETCD_DOWN, MOVED], {"unverified_successor": "b"}),
     When.LOST_DATA_COSTS_QUORUM: ([NO_QUORUM, ETCD_DOWN], {"obstacle": ETCD_DATA_MISSING}),
     When.START_AWAITS_MEMBER: ([replace(ETCD_DOWN, reason="start-alone"), NO_QUORUM], {}),
@@ -96,6 +101,7 @@ HOLDS = {
     When.OWN_CLOCK_STOPS_TASK: ([FAILED, CLOCK], {"ahead": "bc"}),
 }
 FAILS = [
+    (When.INSTANCES_ARE_ON_SILENT_MEMBERS, [warn(Code.SERVICE_UNHEALTHY), B_DOWN], {"down": "b"}),
     (When.OWN_CLOCK_IS_OUTVOTED, [ENDS, CLOCK], {"ahead": "b"}),
     (When.OWN_CLOCK_STOPS_TASK, [FAILED, CLOCK], {"ahead": "b"}),
     (When.OWN_CLOCK_STOPS_TASK, [warn(Code.ETCD_FAILED), CLOCK], {"ahead": "bc"}),

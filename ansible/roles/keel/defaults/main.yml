@@ -1,5 +1,6 @@
 ---
-# docs/ansible.md describes these variables, and keel_endpoints, keel_etcd, keel_site and keel_recovery_key.
+# docs/ansible.md describes these variables, and keel_endpoints, keel_etcd, keel_site, keel_services
+# and keel_recovery_key.
 keel_packages: []
 keel_repository: ""
 keel_repository_key: ""

@@ -46,9 +46,11 @@
     _keel_with_etcd: {installation: {mode: cloud_advanced}}
     _keel_mode: "{{ {} if keel_etcd is undefined else _keel_with_etcd if keel_etcd | bool else _keel_without_etcd }}"
     _keel_place: "{{ {'node': {'site': keel_site}} if keel_site is defined else {} }}"
+    _keel_declared: "{{ {'services': keel_services} if keel_services is defined else {} }}"
   ansible.builtin.set_fact:
     _keel_combined: >-
-      {{ _keel_public | combine(keel_spec, _keel_fixed, _keel_mode, _keel_place, recursive=true) | to_json | from_json
+      {{ _keel_public | combine(keel_spec, _keel_fixed, _keel_mode, _keel_place, _keel_declared, recursive=true)
+         | to_json | from_json
          | keel.cluster.spec_file(text=_keel_file.stdout, written=_keel_file.stdout | from_yaml or {},
                                   shown=_keel_shown.json.spec, is_member=inventory_hostname in _keel_members) }}
   no_log: true
@@ -75,7 +77,7 @@
     that: _keel_checked.rc == 0
     fail_msg: >-
       {{ _keel_checked.json.summary | default('') | regex_replace('/dev/stdin: | [(]line [0-9]+[)]', '') }}.
-      Correct keel_spec, keel_site or keel_endpoints in the inventory.
+      Correct keel_spec, keel_site, keel_services or keel_endpoints in the inventory.
     quiet: true
 
 - name: Show the settings that the inventory lacks

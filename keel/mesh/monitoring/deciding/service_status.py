@@ -22,9 +22,10 @@ from keel.mesh.monitoring.problems.codes import Code
 from keel.mesh.monitoring.problems.problem import Problem, Severity
 from keel.mesh.services import instances
 from keel.mesh.services.instances import Instance
-from keel.mesh.services.reports import Health
+from keel.mesh.services.reports import PASSING, Health, Listing
 from keel.places.unit_names import REGISTRAR_UNIT
 from keel.ports import CHANNEL_PORT
+from keel.spec.model import Spec
 from keel.values.record_types import replace
 
 MEMBERS_SILENT = "members-silent"  # The reason of a warning: only silent members lack the service.
@@ -130,6 +131,17 @@ def _unhealthy(mesh: MeshReport, name: str, found: Sequence[Instance]) -> Proble
         reason=MEMBERS_SILENT if first.member.key in silent else "",
     )
     return replace(problem, severity=Severity.WARNING if healthy else Severity.CRITICAL)
+
+
+def after_apply(spec: Spec, member: str, own: Listing) -> Iterator[str]:
+    """Describe this node's instances that are not healthy."""
+    for name, service in spec.services.items():
+        health = own.get(name, Health.STARTING)
+        if health not in PASSING:
+            values = {"unit": service.unit, "member": member, "port": service.port}
+            fault, remedy = (text.format_map(values) for text in _FAULTS[health])
+            yield f"{name} is not healthy on this node yet: {fault}"
+            yield f"hint: {remedy}"
 
 
 def advice(mesh: MeshReport) -> Iterator[Problem]:

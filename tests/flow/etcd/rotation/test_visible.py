@@ -246,3 +246,23 @@ def test_form_still_refuses_a_root_that_the_signer_does_not_trust(idle):
     idle.host("b").paths.etcd_trust.write_bytes(encode_bundle([pki.root(generation=9).certificate]))
     status, error = document(idle, "a", "mesh etcd form")
     assert (status, error["rule"]) == (3, "form-other-root")
+
+
+def keeps_refusing(world, name, seconds_ago):
+    last = int(world.net.clock.monotonic()) - seconds_ago
+    journal(world, name, *(logged("::1", second=last - 30 * number) for number in range(4)))
+
+
+def test_drop_old_names_a_client_that_is_being_refused_and_needs_consent(world):
+    keeps_refusing(world, "b", 10)
+    assert typed(world, "a", f"{ROTATE} drop-old --dry-run")[0] == 0
+    assert "warning: etcd is refusing a client on b" in world.net.nodes["a"].console.said[-1]
+    status, error = document(world, "a", f"{ROTATE} drop-old")
+    assert (status, error["rule"]) == (3, "rotation-refuses-client")
+    assert shown(world, "a")[0] == "switched"
+    assert document(world, "a", f"{ROTATE} drop-old --yes")[1]["phase"] == "dropping"
+
+
+def test_a_client_that_is_no_longer_refused_does_not_delay_drop_old(world):
+    keeps_refusing(world, "b", 200)
+    assert document(world, "a", f"{ROTATE} drop-old")[1]["phase"] == "dropping"
