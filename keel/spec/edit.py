@@ -7,7 +7,7 @@ Invariants:
 
 import json
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import reduce
 from operator import getitem
@@ -22,9 +22,8 @@ from keel.spec.model import Overlay
 from keel.spec.parse import parse_spec
 from keel.text.text_input import decode_text
 
-Value = int | str | list[str] | dict[str, Any]
-"""A string is a keyword, and is written without quotes. The entries of a list get quotes.
-A mapping is written as JSON."""
+Value = int | str | list[str]
+"""A string is a keyword, and is written without quotes. The entries of a list get quotes."""
 Entry = dict[str, str]
 """An entry of a list, with its `type`. The other values may be secret."""
 
@@ -54,6 +53,27 @@ def add_entry(raw: bytes, setting: str, entry: Entry) -> bytes:
     """Return a valid spec with one more entry at the end of a list (D1)."""
     entries = [*(written_value(raw, setting) or ()), entry]
     return _edit(raw, setting, entries, _append_entries, "Add the entries yourself")
+
+
+def add_values(raw: bytes, section: str, values: Mapping[str, object]) -> bytes:
+    """Return a valid spec with further keys in a section at the top (D1). Each value is JSON."""
+    text = decode_text(raw)
+    entries = [
+        f"{_render_key(key)}: {json.dumps(value, ensure_ascii=False)}"
+        for key, value in values.items()
+    ]
+    key, node = _pair(YAML(pure=True).compose(text), section) or (None, None)
+    if not (key and isinstance(node, MappingNode)):
+        text = _splice(text, [section], f"{{{', '.join(entries)}}}", _set_entries)
+    elif node.flow_style:
+        at = node.start_mark.index + 1
+        text = f"{text[:at]}{', '.join(entries)}{', ' if node.value else ''}{text[at:]}"
+    else:
+        for entry in reversed(entries):
+            text = _add_line(text, key.end_mark.index, " " * node.start_mark.column + entry)
+    old: Any = yaml_text.load(raw) or {}
+    wanted = {**old, section: {**(old.get(section) or {}), **values}}
+    return _checked(raw, text, wanted, section, "Add the values yourself")
 
 
 def remove(raw: bytes, setting: str, position: int | None = None) -> bytes:
@@ -107,7 +127,7 @@ def _splice(text: str, keys: Sequence[str], value: Any, edit_list: _ListEditor) 
         return edit_list(text, node, value)
     if parent_key and node and not isinstance(node, MappingNode):
         return _replace_value(text, parent_key, node, _render(keys, value))
-    entry = f"{_render_key(keys[0])}: {_render(keys[1:], value)}"
+    entry = f"{keys[0]}: {_render(keys[1:], value)}"
     if isinstance(node, MappingNode) and node.flow_style:
         at = node.start_mark.index + 1
         return f"{text[:at]}{entry}{', ' if node.value else ''}{text[at:]}"
@@ -149,9 +169,7 @@ def _item(holder: Any, step: str | int) -> tuple[Node, Node]:
 def _render(keys: Sequence[str], value: Any) -> str:
     """Return the value on one line, inside a mapping for each key."""
     if keys:
-        return f"{{{_render_key(keys[0])}: {_render(keys[1:], value)}}}"
-    if isinstance(value, dict):
-        return json.dumps(value, ensure_ascii=False)
+        return f"{{{keys[0]}: {_render(keys[1:], value)}}}"
     return f"[{', '.join(map(_render_entry, value))}]" if isinstance(value, list) else str(value)
 
 

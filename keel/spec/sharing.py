@@ -174,8 +174,8 @@ def compare(
             changes.append(change)
         else:
             kept.append(remark)
-    for name, service in sorted(offered.get(SERVICES, {}).items()):
-        if name not in own.services:
+    for name, service in _services(offer, left_out):
+        if name not in own.services:  # A service is only added (S5).
             changes.append(_new_service(name, service))
             left_out += _credentials_of(name, service)
     if offer.has_heartbeat and own.monitor.heartbeat is None:
@@ -186,6 +186,16 @@ def compare(
         kept=tuple(kept),
         has_surplus=not exact and any(change.setting not in unread for change, _ in surplus),
     )
+
+
+def _services(offer: Offer, left_out: list[Remark]) -> Iterator[tuple[str, Service]]:
+    """Read each service by itself, because several members' services may exceed a spec's limits."""
+    plain = offer.values.get(SERVICES)
+    for name, declaration in sorted(plain.items()) if isinstance(plain, dict) else ():
+        try:
+            yield from READERS[SERVICES]({name: declaration}, SERVICES).items()
+        except SpecError:
+            left_out.append(Remark(SERVICES, "a service that this version of keel does not accept"))
 
 
 def _new_service(name: str, service: Service) -> Change:
@@ -220,7 +230,9 @@ def _read(offer: Offer) -> tuple[dict[str, Any], list[Remark]]:
     values = {}
     remarks = []
     for setting, plain in offer.values.items():
-        if setting not in (*SHARED, SERVICES):
+        if setting == SERVICES:
+            continue
+        if setting not in SHARED:
             name = setting if re.fullmatch(r"[a-z0-9_.]{1,64}", setting) else "a setting"
             remarks.append(Remark(name, "this version of keel does not copy it"))
         elif isinstance(plain, list) and len(plain) > MAX_ENTRIES:

@@ -128,7 +128,7 @@ parts:
              pause in an update, commits lost with all machines, and the cost of port and archiving
   postgresql-backup
              duration of a backup and of a restore of 1 GB, compared with plain pgBackRest
-  services   time until another member knows of a service's stop, crash or start, compared with Consul
+  services   time until a member knows of a service's stop, crash or start, compared with Consul
   services-idle
              CPU time and traffic of 5 and 50 services, on three members and on nine
   alert      time from the loss of the quorum to the alert

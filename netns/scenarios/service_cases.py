@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import json
 import time
+from functools import partial
 
 from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
@@ -26,6 +27,7 @@ MEMBERS = 4
 MIXED = HOSTS
 
 SHOP = {"port": services.PORT, "check": "/ready", "keys": {"shops/{member}": "{member}.keel"}}
+SHORT_SECONDS = 20.0  # less than the period of the sync, which would also start a companion
 IDLE_SECONDS = 20.0  # more than every period of the registrar
 WRITTEN = "stat -c %y /etc/hosts /run/keel/services.json /run/keel/services"
 ONLY_REPLIES = """\
@@ -57,6 +59,7 @@ def run(lab: Lab, report: Report) -> None:
     false_keys(lab, report, addresses)
     edited_file(lab, report, addresses)
     broken_program(lab, report)
+    crash_loop(lab, report, addresses)
     shutdown(lab, report)
     only_ipv4(lab, report)
     last_service(lab, report)
@@ -116,13 +119,11 @@ def edited_file(lab: Lab, report: Report, addresses: list[str]) -> None:
 
 
 def broken_program(lab: Lab, report: Report) -> None:
-    """The program is broken on a and b, and a lost key causes a renewal."""
-    for name in (A, B):
-        services.declare(lab, name, shop=SHOP | {"credentials_for": "backup"})
-        lab.put(name, "/etc/shop-broken", "")
+    """The program is broken on a and b. Its first credentials make a restart due."""
     before = run_of(lab, A)
     for name in (B, A):
-        lab.exec(name, ["rm", "/var/lib/keel/etcd/credentials/shop/key.pem"])
+        lab.put(name, "/etc/shop-broken", "")
+        services.declare(lab, name, shop=SHOP | {"credentials_for": "backup"})
 
         def has_warning(name: Name = name) -> bool:
             lab.exec(name, ["keel", "mesh", "etcd", "tend"], check=False)
@@ -137,10 +138,25 @@ def broken_program(lab: Lab, report: Report) -> None:
         is_gone = lab.exec(name, ["ls", "/etc/keel/credentials"]).stdout == ""
         report.expect(is_gone, f"without credentials_for, the files on {name} are gone")
     lab.exec(B, ["systemctl", "start", "shop"])
+    lab.wait(lambda: len(services.resolved(lab, A)) == len(HOSTS), PATIENCE_SECONDS, "b's instance")
 
 
 def run_of(lab: Lab, name: Name) -> str:
     return lab.exec(name, ["systemctl", "show", "-P", "InvocationID", "shop"]).stdout
+
+
+def crash_loop(lab: Lab, report: Report, addresses: list[str]) -> None:
+    """systemd restarts a crashed program without waiting for the companion."""
+    lab.put(B, "/etc/systemd/system/shop.service.d/again.conf", "[Service]\nRestart=always\n")
+    lab.exec(B, ["systemctl", "daemon-reload"])
+    before = run_of(lab, B)
+    lab.exec(B, ["systemctl", "kill", "--signal=KILL", "shop"])
+    lab.wait(lambda: run_of(lab, B) not in (before, "\n"), PATIENCE_SECONDS, "the restart")
+    has_companion = partial(
+        lab.exec, B, ["systemctl", "is-active", "keel-listed@shop"], check=False
+    )
+    lab.wait(lambda: has_companion().returncode == 0, SHORT_SECONDS, "the companion to return")
+    services.expect_name(lab, report, EVERYONE, addresses, "Restart=always brings the name back")
 
 
 def shutdown(lab: Lab, report: Report) -> None:

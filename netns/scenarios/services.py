@@ -50,8 +50,8 @@ def set_up(lab: Lab, report: Report) -> Addresses:
     etcdcluster.wait_for_voters(lab, EVERYONE)
     addresses = {name: etcdcluster.address(lab, name) for name in EVERYONE}
     for name in EVERYONE:
-        services.install(lab, name)
         report.note(f"{name}: {services.declare(lab, name, shop=SHOP).strip()}")
+        services.install(lab, name)
     services.expect_name(
         lab, report, EVERYONE, addresses.values(), "all members know all instances"
     )

@@ -126,7 +126,7 @@ def test_a_service_starts_an_existing_program(path):
     elif program.startswith("/usr/libexec/keel/"):
         assert program.rpartition("/")[2] in LIBEXEC
     else:
-        assert program in ("/usr/bin/wireguard-go", "-/usr/bin/timeout")
+        assert program in ("/usr/bin/wireguard-go", "-/usr/bin/timeout", "/bin/sh")
 
 
 @pytest.mark.parametrize(
@@ -183,7 +183,9 @@ def test_no_unit_is_bound_to_a_unit_of_another_package(path):
     keys = section(path, "Unit")
     bound = ("PartOf", "StopPropagatedFrom", "BindsTo", "Requires", "Requisite")
     others = [name for key in bound for names in keys.get(key, []) for name in names.split()]
-    assert all(name.startswith("keel-") or name == "sysinit.target" for name in others)
+    # A companion is bound to the service that the operator has declared.
+    allowed = ("sysinit.target", "%i.service")
+    assert all(name.startswith("keel-") or name in allowed for name in others)
 
 
 @pytest.mark.parametrize("path", SERVICES, ids=lambda path: path.name)

@@ -70,6 +70,8 @@ class FakeServices:
     programs: dict[str, dict[str, Program]] = field(default_factory=dict)
     running: dict[str, Process] = field(default_factory=dict)
     loses: Callable[[str, str], bool] = lambda source, target: False
+    tolerated: tuple[type[BaseException], ...] = ()
+    """These errors end a registrar, which systemd then starts again."""
 
     def install(self, name: str, unit: str, program: Program) -> None:
         node = self.net.nodes[name]
@@ -101,16 +103,28 @@ class FakeServices:
 
     def run(self, seconds: float = 1.0, *, step: float = 0.2) -> None:
         for _ in range(round(seconds / step)):
-            self._follow_units()
-            for name, process in list(self.running.items()):
-                registrar = process.registrar
-                registrar.step(0.0)
-                if registrar.named is not registrar.picture:
-                    registrar.write_names()
-                self._write_keys(process)
-                if not registrar.is_needed:
-                    self.net.nodes[name].units.unit(REGISTRAR_UNIT).active = False
+            for node in list(self.net.nodes.values()):
+                try:
+                    self._step(node)
+                except self.tolerated:
+                    self.running.pop(node.name, None)
             self.net.clock.sleep(step)
+
+    def _step(self, node: FakeNode) -> None:
+        unit, process = node.units.unit(REGISTRAR_UNIT), self.running.get(node.name)
+        if not (node.alive and unit.active):
+            self.running.pop(node.name, None)
+            return
+        if process is None or process.start != unit.starts:
+            sockets = FakeSockets(self, node)
+            process = Process(Registrar(node.host, sockets, _at_once), sockets, unit.starts)
+            self.running[node.name] = process
+        registrar = process.registrar
+        registrar.step(0.0)
+        if registrar.named is not registrar.picture:
+            registrar.write_names()
+        self._write_keys(process)
+        unit.active = registrar.is_needed
 
     def _write_keys(self, process: Process) -> None:
         """That thread's wait for a dead etcd must delay no report."""
@@ -120,15 +134,9 @@ class FakeServices:
             with self.net.clock.standing_still():
                 registrar.write_keys()
 
-    def _follow_units(self) -> None:
-        for name, node in self.net.nodes.items():
-            unit, process = node.units.unit(REGISTRAR_UNIT), self.running.get(name)
-            if not (node.alive and unit.active):
-                self.running.pop(name, None)
-            elif process is None or process.start != unit.starts:
-                sockets = FakeSockets(self, node)
-                registrar = Registrar(node.host, sockets, lambda work: work())
-                self.running[name] = Process(registrar, sockets, unit.starts)
+
+def _at_once(work: Callable[[], None]) -> None:
+    work()
 
 
 def _start_companion(node: FakeNode, unit: str) -> bool:

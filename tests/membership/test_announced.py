@@ -4,7 +4,7 @@ from ipaddress import IPv4Network
 
 import pytest
 
-from keel.mesh.membership.announced import KINDS_OF_MESSAGE, Facts, parse, to_words
+from keel.mesh.membership.announced import KINDS_OF_MESSAGE, Declared, Facts, parse, to_words
 from keel.values.record_types import fields_of
 
 WORDS = {
@@ -20,6 +20,9 @@ WORDS = {
     "quota=512": Facts(quota_mb=512),
     "spec-quota=512": Facts(stated_quota_mb=512),
     "election=2000": Facts(election_ms=2000),
+    "registrar.v1": Facts(has_registrar=True),
+    "services=a:80,b:53:etcd": Facts(services=(Declared("a", 80, False), Declared("b", 53, True))),
+    "services-digest=0f": Facts(services_digest="0f"),
 }
 
 

@@ -12,7 +12,6 @@ from keel.mesh.node.hosts_block import (
     moves_other_lines,
     with_block,
     with_services,
-    without_blocks,
 )
 
 A = b"fd00::a a.keel a\n"
@@ -171,7 +170,7 @@ def test_the_two_blocks_leave_each_other_and_the_file_alone(name):
     both = with_services(with_members, ON)
     assert written(both) == both == with_services(with_services(both, OFF), ON)
     assert with_services(both, ()) == with_members
-    assert without_blocks(both) == original
+    assert with_services(removed(both), ()) == original
 
 
 def test_a_change_of_health_moves_no_line():

@@ -13,6 +13,9 @@ RELAY_EVERY = 6
 SPACE_EVERY = 4
 """Every fourth seed also fills disks and the database, and gives the specs different quotas."""
 SPACE_CHANCE = 0.35
+SERVICES_EVERY = 7
+"""Every seventh seed also declares, withdraws and crashes a service."""
+SERVICES_CHANCE = 0.4
 STEPS = (10, 22)
 MAX_MEMBERS = 6
 KILL_CHANCE = 0.25
@@ -101,6 +104,7 @@ class Choice:
         self._favour = []
         self._more_faults = FaultChoice(seed, site)
         self._space = random.Random(f"space {seed}") if seed % SPACE_EVERY == 0 else None
+        self._services = random.Random(f"services {seed}") if seed % SERVICES_EVERY == 0 else None
 
     def __iter__(self):
         for _ in range(self._random.randint(*STEPS)):
@@ -109,6 +113,8 @@ class Choice:
                 yield f"{verb} {self._random.choice(SETTINGS).decode()}"
             if self._space and self._space.random() < SPACE_CHANCE:
                 yield from self._draw_space()
+            if self._services and self._services.random() < SERVICES_CHANCE:
+                yield from self._draw_service()
             yield from self._more_faults.between_draws()
             yield from self._draw()
         yield from self._last_deaths()
@@ -156,6 +162,20 @@ class Choice:
             (3, [f"fill {pick(site.running_members())} {pick([0, 0, 15])}"]),
         )
         return self._space.choices([steps for _, steps in options], [w for w, _ in options])[0]
+
+    def _draw_service(self):
+        members = self._site.running_members()
+        if not members:
+            return []
+        one = self._services.choice(members)
+        options = (
+            (4, [f"declare {one}", f"{one}# spec apply"]),
+            (3, [f"declare {one} etcd", f"{one}# spec apply"]),
+            (1, [f"declare {one}"]),
+            (1, [f"withdraw {one}", f"{one}# spec apply"]),
+            (2, [f"crash {one}"]),
+        )
+        return self._services.choices([steps for _, steps in options], [w for w, _ in options])[0]
 
     def _command(self, machine, line, members):
         other = self._random.choice([m for m in members if m != machine] or machine)

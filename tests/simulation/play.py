@@ -118,12 +118,14 @@ def _play(site, seed, sequence, outcome, *, is_strict):
             safety.check()
             if steps.is_at_rest:
                 availability.check(site)
+                site.services.check()
     finally:
         outcome.sequence += steps.taken
     if [step for step in outcome.sequence if not step.startswith("expect")][-1] != "repair":
         operator.repair()
     outcome.turns = operator.turns
     safety.check_revocations()
+    site.services.check_whole()
     health.check_data(site, vault)
     health.check_idle(site)
     health.check_settings(site, vault)

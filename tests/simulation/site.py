@@ -31,6 +31,7 @@ from tests.simulation.copies import BackupServer
 from tests.simulation.disks import Disks
 from tests.simulation.fault import Fault
 from tests.simulation.long_copies import LongCopies
+from tests.simulation.services import Services
 from tests.simulation.timeouts import Timeouts
 from tests.simulation.votes import Votes
 from tests.simulation.writes import Writes
@@ -109,6 +110,7 @@ class Site:
         self.long_copies = LongCopies(self)
         self.timeouts = Timeouts(self)
         self.votes = Votes(self)
+        self.services = Services(self)
         self._due = {}
         self._member_keys = {}
         self._is_in_pass = False
@@ -155,7 +157,8 @@ class Site:
         self.world.boot(machine)
 
     def heal(self):
-        """Repair all links and clocks."""
+        """Repair all links, clocks and programs."""
+        self.services.crashed.clear()
         self.world.net.heal()
         self.timeouts.planned = None
         self.timeouts.slow.clear()
@@ -247,6 +250,7 @@ class Site:
         return next((one for one in served if one in self.world.etcd.births()[-1:]), None)
 
     def status(self, machine):
+        self.services.work()
         self.clones.take_tunnels(machine)
         status = status_json(self.nodes[machine].host)
         for warning in status["warnings"]:

@@ -26,6 +26,9 @@ A sequence has one step on each line, and begins with `start`. Comments begin wi
     quota b 64        set etcd.quota_mb in b's spec, also on a machine that joins later
     grow 272          the database grows to so many MB, or until it reaches a member's quota
     fill b 15         b's disk has only so many MB free. With 0, keel and etcd cannot write
+    declare b         b runs the service shop, and has it in its spec; with `etcd` also credentials
+    withdraw b        b's spec loses that service
+    crash b           that program is down until the links are repaired
     update            apt offers a security update of etcd
     image b           save an image of b's disks
     restore b disk    b is off, and has that image: the `disk`, etcd's `data` or keel's `state`
@@ -192,6 +195,18 @@ class Steps:
         _require(self._vault.reconnections and self._site.is_on(self._vault.reconnections[0][0]))
         machine, token = self._vault.reconnections.popleft()
         self._vault.join(machine, token, self._kill)
+
+    def _declare(self, machine, *options):
+        _require(self._site.is_on(machine))
+        self._site.services.declare(machine, with_credentials="etcd" in options)
+
+    def _withdraw(self, machine):
+        _require(self._site.is_on(machine))
+        self._site.services.withdraw(machine)
+
+    def _crash(self, machine):
+        _require(self._site.is_on(machine))
+        self._site.services.crash(machine)
 
     def _again(self):
         _require(self._vault.interrupted and self._site.is_on(self._vault.interrupted[0]))

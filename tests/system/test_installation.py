@@ -60,9 +60,8 @@ def test_every_unit_of_the_packages_is_installed_with_what_it_starts(machine):
     for name, text in laid.items():
         if name.endswith(".service"):
             starts = text.partition("\nExecStart=")[2].split()[0]
-            assert starts in ("/usr/bin/wireguard-go", "-/usr/bin/timeout") or starts[1:] in laid, (
-                name
-            )
+            foreign = ("/usr/bin/wireguard-go", "-/usr/bin/timeout", "/bin/sh")
+            assert starts in foreign or starts[1:] in laid, name
     assert "usr/local/lib/tmpfiles.d/keel.conf" in laid
     assert "usr/local/lib/systemd/network/10-keel.network" in laid
     assert machine.units.reloads == 1

@@ -28,6 +28,7 @@ tcp dport 4780 accept
     ip6 saddr fd01:2345:6789:0:ffff::/80 counter drop
     ip6 daddr fd01:2345:6789:0:ffff::/80 counter drop
     ip6 daddr fd01:2345:6789::/64 tcp dport { 2380, 4780 } counter drop
+    ip6 daddr fd01:2345:6789::/64 udp dport 4780 counter drop
   }
   chain output {
     type filter hook output priority filter - 10; policy accept;

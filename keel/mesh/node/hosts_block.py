@@ -124,13 +124,9 @@ def _replaced(
     return before + b"".join(line + ending for line in block) + after
 
 
-def without_blocks(content: bytes) -> bytes:
-    return with_block(with_services(content, ()), {}, hostname="")
-
-
 def moves_other_lines(old: bytes, new: bytes) -> bool:
     """Whether the change from `old` to `new` moves any of the operator's bytes."""
-    others = without_blocks(old)
+    others = with_block(with_services(old, ()), {}, hostname="")
     return len(old) != len(new) and not (old.startswith(others) and new.startswith(others))
 
 

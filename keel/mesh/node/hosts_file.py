@@ -95,8 +95,7 @@ def _refuse_utf16(host: Host, content: bytes) -> None:
 def clear(host: Host) -> None:
     """Remove both blocks. The caller has stopped keel's services."""
     try:
-        old, _ = _contents(host, Spec(), None)
-        _write(host, old, hosts_block.without_blocks(old))
+        _write(host, *_contents(host, Spec(), None))
     except (DiskTrouble, StateCorrupt) as error:
         host.console.say(
             f"Could not remove the members' names from {host.paths.hosts}: {_cause(host, error)}"
@@ -160,7 +159,10 @@ def _contents(host: Host, spec: Spec, node: Node | None) -> tuple[bytes, bytes]:
         _refuse_utf16(host, old)
     ipv4 = _ipv4_by_name(node) if node else {}
     hostname, short = host.machine.hostname(), not (wanted and _is_served(host))
-    return old, hosts_block.with_block(old, wanted, hostname=hostname, ipv4=ipv4, short_names=short)
+    new = hosts_block.with_block(old, wanted, hostname=hostname, ipv4=ipv4, short_names=short)
+    if node and wanted and any(member.facts.services for member in node.view.members):
+        return old, new
+    return old, hosts_block.with_services(new, ())  # No registrar may be left to do that.
 
 
 def _is_served(host: Host) -> bool:

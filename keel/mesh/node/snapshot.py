@@ -1,15 +1,19 @@
 """A snapshot of this node's state, as keel.mesh.node.store loads it. Pure."""
 
+from datetime import datetime, timedelta
 from ipaddress import IPv6Address, IPv6Network
 
 from msgspec import Struct
 
 from keel.mesh.membership import addressing, dsse, key_pairs, members
 from keel.mesh.membership.members import Member, View
-from keel.mesh.membership.records import Admission, Genesis, SelfRecord
+from keel.mesh.membership.records import Admission, Genesis, KeyRemoval, Removal, SelfRecord, Vote
 from keel.mesh.membership.roster import Roster
 from keel.mesh.membership.trust_store import TrustStore
 from keel.values.types import Capability, MeshId, SigningKey
+
+DUTY_REMEMBERED = timedelta(days=30)
+"""After this time, keel assumes that nobody wants a removed member's copies, alerts or services."""
 
 
 class Identity(Struct, frozen=True, kw_only=True):
@@ -106,3 +110,10 @@ class Node(Struct, frozen=True, kw_only=True):
     def seal(self, kind: str, body: object) -> bytes:
         """Return an envelope that is signed by this node."""
         return dsse.encode(dsse.seal(kind, body, self.identity.signing))
+
+
+def was_removed_after(node: Node, key: SigningKey, start: datetime) -> bool:
+    bodies = (node.roster.entries[record].body for record in node.view.removed.get(key, ()))
+    return any(
+        body.time > start for body in bodies if isinstance(body, Removal | KeyRemoval | Vote)
+    )

@@ -188,19 +188,20 @@ def write(host: Host, raw: bytes) -> None:
 
 
 def refuse_emptied(host: Host, spec: Spec) -> None:
-    """Refuse a spec without a mode on a member that can run etcd.
+    """Refuse a spec without a mode on a member that can run etcd, or that had services.
 
-    Such a spec was probably emptied or lost, and must not turn etcd off.
+    Such a spec was probably emptied or lost, and must end neither etcd nor the services.
     """
     if spec.installation.stated:
         return
     node = store.load(host)
     me = node.me if node else None
-    if me is not None and me.capable:
+    if me is not None and (me.capable or (me.facts.services and not spec.services)):
+        fact = "uses the mode cloud_advanced" if me.capable else "has declared services"
         raise SpecError(
             "installation.mode",
-            "the setting is missing, but this member uses the mode cloud_advanced. Restore the"
-            " spec, or set the mode explicitly",
+            f"the setting is missing, but this member {fact}. Restore the spec, or set the mode"
+            " explicitly",
             file=host.paths.spec,
         )
 

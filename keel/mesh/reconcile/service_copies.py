@@ -17,9 +17,8 @@ from keel.mesh.channel.handler_types import Request
 from keel.mesh.membership import announced
 from keel.mesh.membership.members import Member
 from keel.mesh.membership.records import SERVICES
-from keel.mesh.monitoring.deciding.local_warnings import DUTY_REMEMBERED
-from keel.mesh.monitoring.deciding.mesh_report import was_removed_after
 from keel.mesh.node import store
+from keel.mesh.node.snapshot import DUTY_REMEMBERED, was_removed_after
 from keel.mesh.node.store import Node
 from keel.mesh.services import declarations
 from keel.mesh.services.declarations import Declarations

@@ -4,7 +4,8 @@ So a service is renewed and restarted in the same way as any other program. Ever
 changes something needs the tend's lock.
 
 Invariants:
-* A service's command succeeds only if its check passes after the restart.
+* A service's command succeeds only if the restarted program stays up, and keeps passing its check.
+* A spec that cannot be read revokes nothing.
 * A member without etcd gets its own certificate once it declares a service, whose keys it writes.
 """
 
@@ -14,6 +15,7 @@ from collections.abc import Iterator
 from keel.mesh.etcd.credentials import commands, programs, run_commands
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
+from keel.mesh.node import units
 from keel.mesh.reconcile import etcd_client
 from keel.mesh.services.own_instances import marker_of
 from keel.places.paths import Paths
@@ -22,17 +24,21 @@ from keel.results.errors import Refused
 from keel.results.outcome import StepResult, Waiting
 from keel.spec.model import Service, Spec
 from keel.values.record_types import replace
+from keel.values.types import NodeName
 
-STABLE_SECONDS = 6  # A program may open its port, and then fail on the new files.
+STABLE_SECONDS = 10  # A program may open its port, and then fail on the new files.
 
 
 def command_of(name: str, service: Service) -> str:
     unit = shlex.quote(service.unit)
     marker = shlex.quote(str(Paths().service_markers / marker_of(service.unit, name)))
+    run = f"$(systemctl show --value --property=InvocationID {unit})"
     return (
-        f"{programs.OF_SERVICE}systemctl try-restart {unit} || exit;"
-        f" until [ -e {marker} ] && sleep {STABLE_SECONDS} && [ -e {marker} ]; do sleep 1;"
-        f" systemctl --quiet is-active {unit} || {{ echo {unit} is not active; exit 1; }}; done"
+        f"{programs.OF_SERVICE}systemctl try-restart {unit} || exit; first={run}; passes=0;"
+        f" while [ $passes -lt {STABLE_SECONDS} ]; do sleep 1;"
+        f' systemctl --quiet is-active {unit} && [ "$first" = "{run}" ] ||'
+        f" {{ echo {unit} has not stayed active; exit 1; }};"
+        f" if [ -e {marker} ]; then passes=$((passes + 1)); else passes=0; fi; done"
     )
 
 
@@ -52,6 +58,8 @@ def _present(host: Host) -> dict[str, tuple[str | None, str]]:
 
 
 def is_outdated(state: State) -> bool:
+    if state.spec.unread:
+        return False
     return needs_certificate(state) or _present(state.host) != _wanted(state.spec)
 
 
@@ -65,10 +73,11 @@ def refuse_unsuitable(host: Host, spec: Spec) -> None:
         if not programs.is_user(host, owner):
             remedy = "create the user, or name one that `getent passwd` lists, or a numeric ID"
             raise Refused("no-such-user", f"{setting}: this machine has no user {owner}", remedy)
-        if note and note.certificate and note.owner is None and not note.revoked:
+        is_foreign = note and not (note.revoked or programs.is_service(host, name))
+        if note and is_foreign and note.owner != owner:
             raise Refused(
                 "credential-elsewhere",
-                f"{setting}: the name {name} belongs to a certificate that was created with --out",
+                f"{setting}: the name {name} belongs to a certificate that {owner} does not own",
                 f"rename the service, or run `keel mesh etcd credentials {name} --revoke`",
             )
 
@@ -90,7 +99,9 @@ def declare(state: State) -> Iterator[str]:
         elif present.get(name) != wanted[name] and not note.revoked:
             owner, command = wanted[name]
             commands.store_command(host, name, command)
-            files.save_credential(host, name, replace(note, owner=owner))
+            is_running = host.units.state(state.spec.services[NodeName(name)].unit).main_pid
+            told = note.told or (programs.NO_FILES if is_running else "")
+            files.save_credential(host, name, replace(note, owner=owner, told=told))
             yield name
 
 
@@ -101,6 +112,8 @@ def provide(state: State) -> tuple[Waiting, ...]:
     except Refused as refusal:
         what = "the services' certificates"
         return (Waiting(what=what, waiting_for="the signer", why=refusal.summary()),)
+    if results:
+        units.trigger_tend(state.host)  # It restarts the programs that run without these files.
     return tuple(filter(None, results))
 
 

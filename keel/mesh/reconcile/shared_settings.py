@@ -29,7 +29,7 @@ from keel.ports import Host
 from keel.results.errors import Refused, after_change
 from keel.results.outcome import Done, Plan
 from keel.spec import parse, sharing
-from keel.spec.model import Network, Service, Spec
+from keel.spec.model import MAX_SERVICES, Network, Service, Spec
 from keel.spec.sharing import Change, Comparison, Offer, Remark
 from keel.values.record_types import replace
 
@@ -124,7 +124,7 @@ def _compare(host: Host, own: Spec, offer: Offer, source: Member, *, exact: bool
     left_out = list(comparison.left_out)
     for change in comparison.changes:
         try:
-            _refuse_unsuitable(host, own, change)
+            _refuse_unsuitable(host, own, change, changes)
         except Refused as refusal:
             left_out = [remark for remark in left_out if remark.setting != change.setting]
             left_out.append(Remark(change.setting, refusal.text.partition(": ")[2]))
@@ -133,7 +133,7 @@ def _compare(host: Host, own: Spec, offer: Offer, source: Member, *, exact: bool
     return replace(comparison, changes=tuple(changes), left_out=tuple(left_out))
 
 
-def _refuse_unsuitable(host: Host, own: Spec, change: Change) -> None:
+def _refuse_unsuitable(host: Host, own: Spec, change: Change, taken: Sequence[Change]) -> None:
     """Make the check of `keel spec apply` for one value. Its refusal begins with the setting."""
     if change.value is None:
         return
@@ -141,6 +141,9 @@ def _refuse_unsuitable(host: Host, own: Spec, change: Change) -> None:
         if service_units.missing(host, [change.value.unit]):
             why = f"the service, because {change.value.unit} is not installed on this node"
             raise Refused("copy-no-unit", f"{change.setting}: {why}", "install the program first")
+        if len(own.services) + sum(isinstance(one.value, Service) for one in taken) >= MAX_SERVICES:
+            why = f"the service, because this node already has {MAX_SERVICES}"
+            raise Refused("copy-too-many", f"{change.setting}: {why}", "remove another service")
     elif change.setting == sharing.IPV4_RANGE:
         network = Network(wireguard=own.network.wireguard, ipv4_range=change.value)
         access_checks.refuse_unsuitable(host, replace(own, network=network))
@@ -154,13 +157,16 @@ def _edited(host: Host, changes: Sequence[Change]) -> bytes:
     from keel.spec import edit  # Slow to import.
 
     raw = spec_file.read_for_edit(host)
+    services = {}
     for change in changes:
-        if change.value is not None:
+        if isinstance(change.value, Service):
+            stated = {key: value for key, value in codec.to_json(change.value).items() if value}
+            services[change.setting.partition(".")[2]] = stated
+        elif change.value is not None:
             edit_spec = edit.add_entry if change.is_entry else edit.set_value
-            value = codec.to_json(change.value)
-            if isinstance(change.value, Service) and not change.value.keys:
-                del value["keys"]
-            raw = edit_spec(raw, change.setting, value)
+            raw = edit_spec(raw, change.setting, codec.to_json(change.value))
+    if services:
+        raw = edit.add_values(raw, sharing.SERVICES, services)
     for change in reversed(changes):  # A removal moves the entries that follow it.
         if change.value is None:
             raw = edit.remove(raw, change.setting, change.position)

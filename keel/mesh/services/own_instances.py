@@ -22,6 +22,7 @@ from ipaddress import IPv4Address, IPv6Address
 from keel.mesh.services.names import name_of
 from keel.mesh.services.reports import PASSING, Health, Listing
 from keel.ports import Host
+from keel.ports.parallel import in_parallel
 from keel.ports.services import ServiceSockets
 from keel.spec.model import Service
 from keel.values.types import NodeName
@@ -102,7 +103,8 @@ class OwnInstances:
         has_ended = run is not None and (
             is_active if run.stopping_since is not None else run.health in PASSING and not is_marked
         )
-        if run is None or has_ended or run.service.unit != service.unit:  # (O1)
+        if run is None or has_ended or run.service.unit != service.unit:
+            # The result of a check that is under way goes to the earlier run (O1).
             run = _Run(service, last if is_marked else Health.STARTING, now, now)
         run.service = service
         if not is_active and run.stopping_since is None:
@@ -138,7 +140,7 @@ class OwnInstances:
         self, name: NodeName, run: _Run, addresses: Sequence[IPv6Address | IPv4Address]
     ) -> None:
         """Use the addresses that the clients use."""
-        results = (self._ask(name, run.service, address) for address in addresses)
+        results = in_parallel(partial(self._ask, name, run.service), addresses).values()
         self._results.append((run, _combined(*results)))
 
     def _ask(self, name: NodeName, service: Service, address: IPv6Address | IPv4Address) -> Health:

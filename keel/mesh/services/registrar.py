@@ -125,11 +125,11 @@ class Registrar:
             hosts_file.write_services(self._host, lines)
         except (DiskTrouble, StateCorrupt, LockHeld) as error:
             self._names_problem = error.summary()
-        else:
-            self._names_problem = None
+            return False
+        self._names_problem = None
         self._applied = {key: reports.digest(one) for key, one in picture.listings.items()}
         self.named = picture
-        return self._names_problem is None
+        return True
 
     def write_keys(self) -> None:
         """A failure is a problem only once the lease may have expired."""

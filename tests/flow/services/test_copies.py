@@ -4,7 +4,7 @@ from datetime import timedelta
 
 import pytest
 
-from keel.spec.model import Service
+from keel.spec.model import MAX_SERVICES, Service
 from tests.fakes.services import Program
 from tests.flow.arranged import given
 from tests.flow.commands import document
@@ -37,6 +37,23 @@ def test_a_name_stays_a_text_in_the_spec(mesh, name):
     mesh.declare("a", **{name: {"unit": UNIT, "port": 8080}})
     copy(mesh, "b", "a")
     assert mesh.world.spec("b").services.keys() == {name, "shop"}
+
+
+@pytest.mark.parametrize("section", ["", "services:\n", "services:\n    x: {port: 1}  # mine\n"])
+def test_any_layout_of_the_section_takes_several_services(mesh, section):
+    mesh.declare("a", shop=SHOP, second=SHOP | {"unit": UNIT})
+    spec = mesh.world.host("c").paths.spec
+    spec.write_text(spec.read_text() + section)
+    mesh.services.install("c", UNIT, Program(8080))
+    copy(mesh, "c", "a")
+    assert mesh.world.spec("c").services.keys() >= {"shop", "second"}
+    assert ("# mine" in spec.read_text()) == ("# mine" in section)
+
+
+def test_services_beyond_the_limit_are_left_out(mesh):
+    mesh.declare("a", **{f"s{number}": SHOP | {"unit": UNIT} for number in range(MAX_SERVICES)})
+    found = copy(mesh, "b", "a")
+    assert (len(found["copied"]), len(found["left_out"])) == (MAX_SERVICES - 1, 1)
 
 
 @pytest.mark.parametrize("source", "ac")

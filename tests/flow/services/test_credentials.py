@@ -42,6 +42,40 @@ def test_a_service_keeps_the_certificate_of_the_same_name_and_other_programs_sta
     assert [programs.is_service(mesh.world.host("b"), one) for one in before] == [False, True]
 
 
+def test_a_certificate_of_another_owner_is_not_taken_over(mesh):
+    typed(mesh.world, "b", "mesh etcd credentials shop --owner root")
+    mesh.edit("b", shop=WITH_ETCD)
+    assert document(mesh.world, "b", "spec apply")[1]["rule"] == "credential-elsewhere"
+
+
+def test_a_running_program_is_restarted_for_its_first_files_and_after_a_revocation(mesh):
+    def restarts():
+        calls = mesh.world.net.nodes["b"].proc.calls
+        return sum(f"try-restart {UNIT}" in call.argv[-1] for call in calls)
+
+    mesh.declare("b", shop=WITH_ETCD)
+    assert restarts() == 1
+    assert typed(mesh.world, "b", "mesh etcd credentials shop --revoke")[0] == 0
+    mesh.world.tend("b")
+    assert restarts() == 2
+
+
+def test_a_stopped_program_gets_its_first_files_without_a_restart(mesh):
+    mesh.services.crash("b", UNIT)
+    mesh.edit("b", shop=WITH_ETCD)
+    typed(mesh.world, "b", "spec apply")
+    assert programs.pending_commands(mesh.world.host("b")) == {}
+
+
+def test_a_lost_spec_revokes_nothing(mesh):
+    mesh.declare("b", shop=WITH_ETCD)
+    paths = mesh.world.host("b").paths
+    paths.spec.write_text("")
+    paths.spec_cache.unlink()
+    mesh.world.tend("b")
+    assert (paths.installed_credential("shop") / "key.pem").exists()
+
+
 def test_an_unknown_user_is_refused_before_any_change(mesh):
     mesh.world.net.nodes["c"].proc.answers["id",] = Completed(returncode=1, stdout=b"", stderr=b"")
     mesh.edit("c", shop=WITH_ETCD)
@@ -70,8 +104,11 @@ def test_every_member_names_the_service_that_etcd_refuses(mesh):
     mesh.world.tend("b")
     for name in "ac":
         (problem,) = status_json(mesh.world.host(name))["problems_elsewhere"]
-        assert "the service shop" in problem["text"]
-        assert problem["text"].endswith("(client-refused)")
+        assert (problem["code"], "the service shop on b" in problem["text"]) == (
+            "client-refused",
+            True,
+        )
+        assert status_json(mesh.world.host(name))["verdict"]["health"] == "warning"
 
 
 @pytest.mark.parametrize(
@@ -81,14 +118,20 @@ def test_every_member_names_the_service_that_etcd_refuses(mesh):
         ("exit 1", False),  # The restart itself fails.
         ("touch $DEAD", False),  # The program dies before its check has passed.
         ("touch $MARKER $DIES", False),  # It dies a little later.
+        ("touch $MARKER $LOOPS", False),  # systemd starts it again at once.
     ],
 )
 def test_the_command_succeeds_only_if_the_check_keeps_passing(tmp_path, program, succeeds):
     command = service_credentials.command_of("shop", Service(unit=UNIT, port=80))
     script = f"""
-        cd {tmp_path}; MARKER={UNIT}+shop DEAD=dead DIES=dies
-        systemctl() {{ if [ $1 = try-restart ]; then ({program}); else [ ! -e $DEAD ]; fi; }}
-        sleep() {{ if [ -e $DIES ]; then rm -f $MARKER; touch $DEAD; fi; }}
+        cd {tmp_path}; MARKER={UNIT}+shop DEAD=dead DIES=dies LOOPS=loops; run=1
+        systemctl() {{
+            case $1 in try-restart) ({program});; show) echo $run;; *) [ ! -e $DEAD ];; esac
+        }}
+        sleep() {{
+            if [ -e $DIES -a $passes = 3 ]; then rm -f $MARKER; touch $DEAD; fi
+            if [ -e $LOOPS -a $passes = 3 ]; then run=2; fi
+        }}
         {command.replace("/run/keel/services/", "")}
     """
     done = subprocess.run(["sh", "-c", script], capture_output=True, timeout=20)

@@ -157,6 +157,15 @@ def test_the_last_service_takes_every_trace_with_it(mesh):
     assert mesh.world.net.nodes["a"].units.unit(UNIT).active
 
 
+def test_the_sync_removes_a_block_that_no_registrar_has_removed(mesh):
+    mesh.world.net.nodes["c"].units.unit(REGISTRAR_UNIT).masked = True
+    mesh.world.net.nodes["c"].units.stop(REGISTRAR_UNIT)
+    for name in "ab":
+        mesh.declare(name)
+    mesh.world.sync("c")
+    assert b"service" not in mesh.world.host("c").paths.hosts.read_bytes()
+
+
 def test_a_member_that_leaves_keeps_no_name_and_no_drop_in(mesh):
     mesh.world.leave("b")
     mesh.services.run(2)

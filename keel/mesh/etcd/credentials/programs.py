@@ -58,6 +58,8 @@ REQUESTED = "none"
 """In place of the digest of the files in use: the operator has asked to run the command now."""
 STARTED = "started"
 """In place of that digest: the command was started, so the program may have any files, or none."""
+NO_FILES = "no-files"
+"""In place of that digest: the program was already running when it got its first files."""
 MODE = 0o400
 MAX_UID = 2**32 - 2  # chown takes the next number to mean "no change"
 RENEW_AFTER = timedelta(days=30)  # The signer may then be offline for eleven months.
@@ -295,7 +297,7 @@ def pending_commands(host: Host) -> dict[str, files.CredentialNote]:
     return {
         name: note
         for name, note in files.load_credentials(host).items()
-        if note.told and not note.revoked and note.told != digest(host, note)
+        if note.told and note.certificate and not note.revoked and note.told != digest(host, note)
     }
 
 

@@ -121,7 +121,9 @@ def _needs_a_look(host: Host, node: Node, present: Sequence[Alert]) -> bool:
     """Whether the tend's own period is too long for the state of these alerts."""
     # Notice soon when these alerts end. The other members show a shared alert, and an orphaned
     # alert is sent unless it clears shortly after its cause.
-    if any(is_shared(alert) or alert.orphaned for alert in present):
+    if any(
+        is_shared(alert) or alert.orphaned or alert.code == Code.CLIENT_REFUSED for alert in present
+    ):
         return True
     # The diagnosis of an outage changes in its first minutes, as more members count as down.
     if any(alert.is_outage and JOURNAL not in alert.told for alert in present):

@@ -36,7 +36,7 @@ from keel.mesh.monitoring.deciding.liveness import Liveness
 from keel.mesh.monitoring.deciding.mesh_report import MeshReport
 from keel.mesh.monitoring.problems.catalog import ALARMS, of_failure, warn
 from keel.mesh.monitoring.problems.codes import Code
-from keel.mesh.monitoring.problems.problem import Problem, Severity
+from keel.mesh.monitoring.problems.problem import Problem
 from keel.mesh.node import clock_skew
 from keel.ports.etcd import Alarm
 from keel.results import rule_names
@@ -85,15 +85,13 @@ def add_to(
 
 
 def _client_refused(mesh: MeshReport, machine: str, detail: str) -> Problem:
-    """A refusal of a declared service is critical, so the other members show it too."""
     members = (member for member in mesh.node.view.members if member.display == machine)
     names = " or ".join(name for member in members for name in member.facts.etcd_clients)
     if not names:
         return warn(Code.CLIENT_REFUSED, subject=machine, detail=detail)
     remedy = f"restart the service {names} on {machine}, or another program there with old files"
     detail = f"probably the service {names}, {detail}"
-    refused = warn(Code.CLIENT_REFUSED, subject=machine, detail=detail, remedy=remedy)
-    return replace(refused, severity=Severity.CRITICAL)
+    return warn(Code.CLIENT_REFUSED, subject=machine, detail=detail, remedy=remedy)
 
 
 def _etcd_warnings(mesh: MeshReport, etcd: EtcdReport, now: datetime) -> Iterator[Problem]:

@@ -16,19 +16,17 @@ from keel.mesh.monitoring.deciding import ipv4_warnings
 from keel.mesh.monitoring.deciding.check_results import CheckResult, CheckState, failing
 from keel.mesh.monitoring.deciding.disk_warnings import OWN_DISK
 from keel.mesh.monitoring.deciding.local_report import LocalReport, PrivateDirectory
-from keel.mesh.monitoring.deciding.mesh_report import MeshReport, was_removed_after
+from keel.mesh.monitoring.deciding.mesh_report import MeshReport
 from keel.mesh.monitoring.problems.catalog import warn
 from keel.mesh.monitoring.problems.codes import Code
 from keel.mesh.monitoring.problems.problem import Problem, Severity
 from keel.mesh.node import pending_change as pendingchange
-from keel.mesh.node.snapshot import Node
+from keel.mesh.node.snapshot import DUTY_REMEMBERED, Node, was_removed_after
 from keel.spec.model import Spec
 from keel.values.record_types import replace
 
 RECOVERY_GRACE = timedelta(minutes=10)
 """After a change, the etcd timers need up to five minutes each to publish and to fetch a file."""
-DUTY_REMEMBERED = timedelta(days=30)
-"""After this time, keel assumes that the operator wants no copies or no alerts."""
 Duty = Callable[[announced.Facts], bool]
 DUTIES: Mapping[Code, Duty] = {
     Code.COPIES_ENDED: lambda facts: facts.copies_snapshots,

@@ -7,7 +7,6 @@ from functools import cached_property
 from msgspec import Struct
 
 from keel.mesh.membership.members import Member
-from keel.mesh.membership.records import KeyRemoval, Removal, Vote
 from keel.mesh.monitoring.deciding import liveness
 from keel.mesh.monitoring.deciding.check_results import CheckResult
 from keel.mesh.monitoring.deciding.etcd_report import EtcdReport
@@ -54,6 +53,7 @@ class MemberReport(Struct, frozen=True, kw_only=True):
     lost_path: LastPath | None = None  # The last path, if the members that it needs are silent.
     heard_at: Endpoint | None = None  # The source of the last direct packet, if anyone is silent.
     critical: tuple[str, ...] = ()  # The problems that the member reports about itself.
+    refused: tuple[str, ...] = ()  # The members of services that this member's etcd refuses.
 
     @property
     def silence_code(self) -> Code:
@@ -114,13 +114,6 @@ class MeshReport(Struct, frozen=True, kw_only=True, dict=True):
 
     def link_to(self, member: Member) -> tolerance.Link:
         return self.topology.link(self.node.key, member.key)
-
-
-def was_removed_after(node: Node, key: SigningKey, start: datetime) -> bool:
-    bodies = (node.roster.entries[record].body for record in node.view.removed.get(key, ()))
-    return any(
-        body.time > start for body in bodies if isinstance(body, Removal | KeyRemoval | Vote)
-    )
 
 
 def fault_tolerance(mesh: MeshReport, etcd: EtcdReport) -> tolerance.Tolerance:

@@ -92,6 +92,11 @@ def _problems_elsewhere(
         if report.critical:
             detail = "; ".join(report.critical)
             yield note(Code.MEMBER_CRITICAL, subject=report.member.display, detail=detail)
+        for member in (one for one in mesh.node.view.members if one.name in report.refused):
+            client = f"{' or '.join(member.facts.etcd_clients)} on {member.display}"
+            found = note(Code.CLIENT_REFUSED, remedy=f"restart the service {client}")
+            refuses = f"etcd on {report.member.display} keeps refusing a client"
+            yield replace(found, text=f"{refuses}, probably the service {client}")
     up = [report.member for report in mesh.members if report.state is Liveness.UP]
     apart: dict[str, list[str]] = {}
     for one, other in combinations(up, 2):

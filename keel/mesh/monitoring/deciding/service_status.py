@@ -15,11 +15,11 @@ from keel.mesh.membership.members import join_names, list_names
 from keel.mesh.membership.records import SelfRecord
 from keel.mesh.monitoring.deciding.etcd_report import EtcdReport, Role
 from keel.mesh.monitoring.deciding.liveness import Liveness
-from keel.mesh.monitoring.deciding.local_warnings import DUTY_REMEMBERED
-from keel.mesh.monitoring.deciding.mesh_report import MeshReport, was_removed_after
+from keel.mesh.monitoring.deciding.mesh_report import MeshReport
 from keel.mesh.monitoring.problems.catalog import note, warn
 from keel.mesh.monitoring.problems.codes import Code
 from keel.mesh.monitoring.problems.problem import Problem, Severity
+from keel.mesh.node.snapshot import DUTY_REMEMBERED, was_removed_after
 from keel.mesh.services import instances
 from keel.mesh.services.instances import Instance
 from keel.mesh.services.reports import PASSING, Health, Listing

@@ -198,7 +198,7 @@ def _health(
         return Health.CRITICAL
     up = [report.member.key for report in mesh.members if report.state is Liveness.UP]
     lacks_path = any(mesh.topology.link(*two).kind is LinkKind.NONE for two in combinations(up, 2))
-    is_reported = any(report.critical for report in mesh.members)
+    is_reported = any(report.critical or report.refused for report in mesh.members)
     if (
         warnings
         or lacks_path

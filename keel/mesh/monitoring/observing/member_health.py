@@ -1,9 +1,10 @@
-"""Asks the other members for their critical problems.
+"""Asks the other members for their critical problems, and for the services that they refuse.
 
 The request replaces the one for a member's paths, so the status takes no longer.
 """
 
 from collections.abc import Collection
+from typing import ClassVar
 
 from msgspec import Struct
 
@@ -16,6 +17,7 @@ from keel.mesh.node.store import Node
 from keel.mesh.reach.messages import ReachAnswer
 from keel.ports import Host, Meanwhile
 from keel.text.foreign_text import as_report_of, as_text
+from keel.values.types import NodeName
 
 MAX_PROBLEMS = 8
 
@@ -28,9 +30,13 @@ class Reported(Struct, frozen=True, kw_only=True):
 class HealthAnswer(Struct, frozen=True, kw_only=True):
     paths: ReachAnswer
     critical: tuple[Reported, ...] = ()
+    refused: tuple[NodeName, ...] | None = None  # the members of services that its etcd refuses
+
+    NEW_FIELDS: ClassVar = ("refused",)
 
     def __post_init__(self) -> None:
         check_length(self.critical, MAX_PROBLEMS, "problems")
+        check_length(self.refused or (), MAX_PROBLEMS, "members")
 
 
 class Survey:
@@ -41,6 +47,7 @@ class Survey:
         self._node = node
         self.paths: dict[Member, ReachAnswer] = {}
         self.critical: dict[Member, tuple[str, ...]] = {}
+        self.refused: dict[Member, tuple[NodeName, ...]] = {}
 
     def ask(self, members: Collection[Member], seconds: float, meanwhile: Meanwhile | None) -> None:
         host, node = self._host, self._node
@@ -54,5 +61,6 @@ class Survey:
                 f"{as_report_of(name, one.text)} ({as_text(one.code)})" for one in answer.critical
             )
             self.critical[member] = tuple(texts)
+            self.refused[member] = answer.refused or ()
             if len(store.others(node)) > 1:  # In a mesh of two, this node knows the only path.
                 self.paths[member] = answer.paths

@@ -112,6 +112,7 @@ def collect(
             lost_path=lost_paths.get(member.key),
             heard_at=book.of(member.key).heard_at,
             critical=survey.critical.get(member, ()),
+            refused=survey.refused.get(member, ()),
         )
 
     reports = [report_on(m) for m in sorted(store.others(node), key=lambda m: m.display)]
