@@ -158,7 +158,7 @@ def _name_settings(spec: model.Spec) -> tuple[str, ...]:
 
 def _changed_names(section: Mapping[str, Any], defaults: Mapping[str, Any]) -> Iterator[str]:
     for name, value in section.items():
-        if isinstance(value, Mapping) and defaults[name]:
+        if isinstance(value, Mapping) and name != "services":
             yield from (f"{name}.{inner}" for inner in _changed_names(value, defaults[name]))
         elif value != defaults.get(name):
             yield name

@@ -120,7 +120,7 @@ def _refuse_source(node: Node, source: Member) -> None:
 def _compare(host: Host, own: Spec, offer: Offer, source: Member, *, exact: bool) -> Comparison:
     """Leave out a value that does not suit this machine, so that the alerts still arrive."""
     comparison = sharing.compare(own, offer, source=source.display, exact=exact)
-    changes = []
+    changes: list[Change] = []
     left_out = list(comparison.left_out)
     for change in comparison.changes:
         try:

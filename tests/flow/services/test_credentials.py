@@ -48,6 +48,7 @@ def test_a_certificate_of_another_owner_is_not_taken_over(mesh):
     assert document(mesh.world, "b", "spec apply")[1]["rule"] == "credential-elsewhere"
 
 
+@pytest.mark.simulated_hours
 def test_a_running_program_is_restarted_for_its_first_files_and_after_a_revocation(mesh):
     def restarts():
         calls = mesh.world.net.nodes["b"].proc.calls

@@ -60,7 +60,7 @@ def test_the_metrics_have_the_same_numbers_and_the_alert_has_the_usual_delay(mes
     assert 'keel_service_healthy{service="shop"} 1.0\n' in metrics
     assert 'keel_service_declared{service="shop"} 2.0\n' in metrics
     (alert,) = load_alerts(world.host("c")).open
-    assert (alert.code, alert.told) == ("service-unhealthy", ())
+    assert (alert.code, alert.told) == ("service-unhealthy", {})
 
 
 def test_a_dead_member_explains_its_instance(mesh):
