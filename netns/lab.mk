@@ -88,21 +88,26 @@ check: lab-deps ## run lint, the quick tests, the packages, real etcd and the ma
 # The other checks run one after the other beside the scenarios. More of them at once would prolong
 # the scenarios, whose appliances use CPU time for as long as they run. The guests of
 # scenarios-kernel have virtual clocks and a low priority, so they use the CPU time that is left.
+# They take turns with the slower tests on fakes, because both together would take too long.
 .PHONY: check-rest scenarios-rest beside-scenarios other-checks
 check-rest: lab-venv ## run what `make check-all` adds to `make check`
 	@$(INSTALL_BROWSER)
 	$(MAKE) --jobs=3 --output-sync=target images-rest lab-test lint-ansible
-	$(MAKE) --jobs=3 scenarios-rest beside-scenarios scenarios-kernel
+	shard=$$(netns/plan shard); if ((shard % 2)); then \
+		$(MAKE) --jobs=2 scenarios-rest beside-scenarios; \
+	else \
+		$(MAKE) --jobs=3 scenarios-rest other-checks scenarios-kernel; \
+	fi
 	$(MAKE) lint-workflows
 
 scenarios-rest:
 	netns/check --rest
 
 beside-scenarios: other-checks
-	nice $(MAKE) image-test-third
+	nice $(MAKE) --jobs=1 sequences image-test-third
 
 other-checks:
-	$(MAKE) --jobs=1 database-test page-test docs-test lint-certificates lint-alerts sequences tour
+	$(MAKE) --jobs=1 database-test page-test docs-test lint-certificates lint-alerts tour
 
 .PHONY: check-all
 check-all: ## run `make check` and then `make check-rest`, as .ci/run does

@@ -14,7 +14,7 @@ EVENTS = ("push", "tag", "night")
 BESIDE_SHARDS = (
     "scenarios-fixed",
     "scenarios-kernel",
-    "image-test",
+    "image-test sequences",
     "lab-test lint-ansible other-checks",
 )
 """With `check` and the shards, these jobs cover `make check-all`, except for `lint-workflows`."""

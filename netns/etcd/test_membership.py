@@ -22,6 +22,7 @@ from keel.mesh.etcdclient import GatewayClient
 from keel.mesh.etcdmsg import ClusterRecord
 from keel.mesh.etcdstate import RecordState
 from keel.mesh.etcdstate.learner_log import EtcdHealth, LearnerLog, PendingLearner
+from keel.mesh.services.registry import Registry
 from keel.ports import Host
 from keel.results.errors import EtcdError
 from keel.results.outcome import Waiting
@@ -127,6 +128,21 @@ def test_a_learner_is_promoted_once_it_passes_keels_checks(cluster: Network) -> 
     until(lambda: not cluster.client("d").status().learner)
     cluster.client("d").put(b"by", b"d")
     assert cluster.client("a").get(b"by") == b"d"
+
+
+def test_a_learner_refuses_a_services_keys_and_a_voter_takes_them(cluster: Network) -> None:
+    add(cluster, "d")
+    cluster.members["d"].start("abcd", RecordState.EXISTING)
+    until(cluster.client("d").status)
+    with pytest.raises(EtcdError, match="not supported for learner"):
+        cluster.client("d").renew_lease(1, timeout_seconds=5)
+    assert cluster.client("a").renew_lease(1, timeout_seconds=5) is None
+    registry = Registry(host(cluster), SigningKey("0" * 64))
+    for wanted in ({b"one": b"1", b"two": b"2"}, {b"two": b"3"}):
+        registry.update(wanted, [address("d"), address("b")])
+        assert [cluster.client("a").get(key) for key in (b"one", b"two")] == [
+            wanted.get(key) for key in (b"one", b"two")
+        ]
 
 
 def test_a_learners_database_names_its_last_entry_in_the_log(cluster: Network) -> None:

@@ -1,4 +1,5 @@
-"""The playbooks keep a host out of etcd, also through a replacement, and name the hosts' sites."""
+"""The playbooks keep a host out of etcd, also through a replacement. They name the hosts' sites,
+and declare their services."""
 
 from typing import Any
 
@@ -6,7 +7,7 @@ from netns.machines.lab import Lab
 from netns.network.topology import Family, names
 from netns.scenario import Report
 from netns.scenarios.ansible_mesh import erase, expect_stop
-from netns.steps import mesh, postgresql
+from netns.steps import etcdcluster, mesh, postgresql, services
 from netns.steps.laptop import Laptop
 
 A, B, C, D = EVERYONE = names(4)
@@ -26,6 +27,9 @@ def run(lab: Lab, report: Report) -> None:
     shown = laptop.play("mesh").output
     expect_voters(laptop, "the first host of the inventory has joined without etcd")
     report.expect("the site rack (c and d) is lost" in shown, "the playbook shows the advice")
+    addresses = [etcdcluster.address(lab, name) for name in (C, D)]
+    is_named = services.resolved(lab, B, "login.service.keel") == set(addresses)
+    report.expect(is_named, "the hosts' service has its name")
 
     of_voter = laptop.play("mesh", "--limit", D, check=False, keel_etcd=False)
     expect_stop(laptop, of_voter, "d is a member of etcd")
@@ -48,6 +52,7 @@ def write_inventory(laptop: Laptop, **of_a: Any) -> None:
     hosts[A] |= of_a
     for name in (C, D):
         hosts[name]["keel_site"] = "rack"
+        hosts[name]["keel_services"] = {"login": {"unit": "ssh", "port": 22}}
     laptop.write_inventory(hosts)
 
 

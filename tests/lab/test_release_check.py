@@ -123,9 +123,9 @@ def test_a_new_file_is_a_change(record):
 
 def test_the_release_check_has_everything_that_ci_runs():
     recipes = (CHECKOUT / "netns/lab.mk").read_text()
-    called = " ".join(re.findall(r"\$\(MAKE\)(.*)", recipes)).split()
+    called = " ".join(re.findall(r"\$\(MAKE\)([^;\n]*)", recipes)).split()
     in_ci = {word for word in called if not word.startswith("-")} | set(main_check.TARGETS)
-    groups = {"check", "check-rest", "beside-scenarios"}
+    groups = {"check", "check-rest", "beside-scenarios", "other-checks"}
     as_a_whole = {"images-quick", "images-rest", "scenarios-rest", "image-test-third"}
     assert in_ci - groups - as_a_whole <= set(TARGETS)
 
