@@ -109,9 +109,11 @@ def start_programs(lab: Lab) -> None:
 
 def try_commands(lab: Lab, report: Report) -> None:
     typo = lab.exec(B, [*CREDENTIALS, "proxy", "--run", "systemctl try-restart porxy"], check=False)
-    output = lab.journal(B, "-u", "keel-credential-proxy")
-    is_explained = typo.returncode != 0 and "porxy.service not found" in output
-    report.expect(is_explained, f"a mistyped unit fails at once: {' '.join(typo.stderr.split())}")
+    said = " ".join(typo.stderr.split())
+    report.expect(typo.returncode != 0, f"a mistyped unit fails at once: {said}")
+    output = partial(lab.journal, B, "-u", "keel-credential-proxy")
+    what = "the journal of the hint to have the error"
+    lab.wait(lambda: "porxy.service not found" in output(), SHORT_PATIENCE_SECONDS, what)
     lab.exec(B, [*CREDENTIALS, "proxy", "--run", RESTART])
     report.expect(RESTART in lab.exec(B, CREDENTIALS).stdout, "the list shows the command")
 

@@ -130,7 +130,7 @@ class Kubernetes(Program):
         return int(self.api("GET", f"/{key}")["metadata"]["resourceVersion"])
 
     def api(self, method: str, path: str, body: object = None) -> Any:
-        url = f"https://127.0.0.1:6443/api/v1/namespaces/default/configmaps{path}"
+        url = f"https://localhost:6443/api/v1/namespaces/default/configmaps{path}"
         trust = f"/var/lib/{self.name}/apiserver.crt"
         return self.request(method, url, body, "--cacert", trust, "--oauth2-bearer", "lab")
 

@@ -10,6 +10,7 @@ from netns.network.topology import Name
 from netns.scenario import Report
 from netns.steps import etcdcluster, mesh
 
+RESTART_REGISTRAR = ["systemctl", "try-restart", "keel-registrar.service"]
 MADE, FORMED = "-31d", "-20d"
 """A program's certificate is renewed after 30 days. The cluster must be younger than that, because
 etcd uses the machine's clock, and a member's certificate expires after 30 days."""
@@ -31,6 +32,7 @@ def form_cluster(lab: Lab, report: Report, everyone: Sequence[Name]) -> None:
     for name in everyone:
         clock.shift(lab, name, FORMED)
     lab.exec(founder, ["systemctl", "restart", "keel-channel.service", "keel-passes.service"])
+    lab.exec(founder, RESTART_REGISTRAR)
     # By etcd's clock, the founder's member certificate has expired.
     lab.exec(founder, etcdcluster.without_passes("rm", "-r", "/var/lib/keel/etcd/leaf"))
     lab.exec(founder, clock.shifted(etcdcluster.TEND, FORMED))
@@ -45,3 +47,4 @@ def return_to_today(lab: Lab, everyone: Sequence[Name]) -> None:
     for name in everyone:
         clock.restore(lab, name)
         lab.exec(name, ["systemctl", "restart", "keel-channel.service"])
+        lab.exec(name, RESTART_REGISTRAR)
