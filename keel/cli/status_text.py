@@ -101,7 +101,7 @@ def _services(found: Status) -> list[Line]:
     rows = [
         (
             service.name,
-            f"{service.healthy} of {service.declared}",
+            "unknown" if service.healthy is None else f"{service.healthy} of {service.declared}",
             ",".join(sorted({str(one.port) for one in service.instances})),
             ", ".join(one.member for one in service.instances if one.healthy) or EMPTY,
         )

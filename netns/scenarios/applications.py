@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 import re
+import time
 from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
@@ -102,6 +103,8 @@ def declared_service(lab: Lab, report: Report) -> None:
 
     lab.wait(partial(are_served, B, C), PATIENCE_SECONDS, "both programs to serve both instances")
     lab.exec(B, ["systemctl", "stop", "shop"])
+    lab.exec(A, ["getent", "-s", "dns", "ahostsv6", f"{services.NAME}."])  # It gets a stale answer.
+    time.sleep(1)
     report.expect(are_served(C), "when b's program has stopped, Traefik and CoreDNS have only c")
     for name in (B, C):
         services.declare(lab, name)

@@ -189,7 +189,8 @@ def only_ipv4(lab: Lab, report: Report) -> None:
 
 
 def last_service(lab: Lab, report: Report) -> None:
-    for name in HOSTS:
+    lab.exec(D, ["keel", "mesh", "leave", "--confirm", D])
+    for name in (A, B):
         services.declare(lab, name)
     traces = "grep service /etc/hosts; pgrep -f keel/[r]egistrar; ls /etc/systemd/system/*/*listed*"
 
@@ -197,5 +198,7 @@ def last_service(lab: Lab, report: Report) -> None:
         return not lab.exec(name, ["sh", "-c", traces], check=False).stdout
 
     lab.wait(lambda: all(map(is_clean, EVERYONE)), PATIENCE_SECONDS, "the last service to vanish")
-    report.expect(not etcdcluster.get_all(lab, A, "/skydns"), "no process, name or key is left")
+    lab.wait(lambda: not etcdcluster.get_all(lab, A, "/skydns"), PATIENCE_SECONDS, "the keys to go")
+    markers = lab.exec(D, ["find", "/run/keel", "-name", "*+*"]).stdout
+    report.expect(not markers, "no process, name or key is left, and no stop on d would wait")
     report.expect(bool(run_of(lab, A).strip()), "the program keeps running")

@@ -103,7 +103,8 @@ class Registrar:
         self._receive(setting, wait_seconds)
         now = self._host.clock.monotonic()
         exchange.forget_silent(setting.partners, now)
-        own = self._own.update(setting.spec.services, setting.addresses)
+        declared = {} if setting.node.is_removed else setting.spec.services
+        own = self._own.update(declared, setting.addresses)
         listings = exchange.listings() | {setting.node.key: own}
         if setting is not self.picture.setting or listings != self.picture.listings:
             services = instances.by_service(setting.node, listings)

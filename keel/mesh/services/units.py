@@ -63,7 +63,7 @@ def stop(host: Host) -> None:
     if host.files.exists(host.paths.services_seen):
         host.units.stop(REGISTRAR_UNIT)
         host.files.remove(host.paths.services_seen)
-        host.files.remove(host.paths.service_markers)  # A program's stop would wait for them.
+    host.files.remove(host.paths.service_markers)  # A program's stop would wait for them.
 
 
 def _tie(host: Host, declared: Collection[str]) -> None:

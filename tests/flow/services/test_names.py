@@ -4,6 +4,7 @@ import random
 
 import pytest
 
+from keel.mesh.node import store
 from keel.mesh.services import own_instances, reports
 from keel.places.unit_names import ETCD_UNIT, REGISTRAR_UNIT
 from tests.fakes.services import Program
@@ -172,6 +173,15 @@ def test_a_member_that_leaves_keeps_no_name_and_no_drop_in(mesh):
     assert mesh.world.host("b").paths.hosts.read_bytes() == DEBIAN
     assert not mesh.world.host("b").paths.service_drop_in(UNIT).exists()
     assert everywhere(mesh, "ac") == {"a"}
+
+
+def test_a_removed_member_delays_no_stop_of_its_program(mesh):
+    world = mesh.world
+    removal = store.sign_removal(world.host("a"), world.loaded("a"), world.loaded("b").key)[1]
+    store.merge_into(world.host("b"), world.loaded("b"), removal)
+    mesh.services.run(3)
+    assert mesh.addresses("b") == []
+    assert mesh.services.stop("b", UNIT) == 0
 
 
 def test_hosts_file_off_also_removes_the_services(mesh):

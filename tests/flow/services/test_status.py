@@ -73,7 +73,7 @@ def test_a_dead_member_explains_its_instance(mesh):
 def test_without_its_registrar_a_member_calls_no_instance_healthy(mesh):
     mesh.world.net.nodes["c"].units.stop(REGISTRAR_UNIT)
     found = status.collect_status(mesh.world.host("c"))
-    assert (found.services[0].healthy, codes(mesh.world, "c")) == (0, ["registrar-fails"])
+    assert (found.services[0].healthy, codes(mesh.world, "c")) == (None, ["registrar-fails"])
     mesh.world.sync("c")
     mesh.services.run()
     assert codes(mesh.world, "c") == []

@@ -35,8 +35,9 @@ def gauges(mesh: MeshReport, etcd: EtcdReport) -> Iterator[Gauge]:
         text = "The number of other members to which this node has each kind of path."
         yield gauge("keel_mesh_paths", text, paths[path.value], path=path.value)
     for service in service_status.rows(mesh):
-        text = "The number of a service's instances that this node can use."
-        yield gauge("keel_service_healthy", text, service.healthy, service=service.name)
+        if service.healthy is not None:
+            text = "The number of a service's instances that this node can use."
+            yield gauge("keel_service_healthy", text, service.healthy, service=service.name)
         text = "The number of members that declare a service."
         yield gauge("keel_service_declared", text, service.declared, service=service.name)
     for phase in ClusterPhase:

@@ -40,7 +40,7 @@ _FAULTS = {
         " with network.ipv4_range",
     ),
     Health.TIMEOUT: ("its check times out", _SEE_LOG),
-    Health.CHECK_FAILED: ("its check gets an error", _SEE_LOG),
+    Health.CHECK_FAILED: ("its check gets no HTTP status from 200 to 399", _SEE_LOG),
     Health.IPV4_ONLY: (
         "it serves only IPv4, which this node does not share",
         "run `keel spec copy {member}`, which sets network.ipv4_range on this node",
@@ -63,7 +63,7 @@ class InstanceRow(Struct, frozen=True, kw_only=True):
 
 class ServiceRow(Struct, frozen=True, kw_only=True):
     name: str
-    healthy: int
+    healthy: int | None  # None while this node's registrar is not running
     declared: int
     instances: tuple[InstanceRow, ...]
 
@@ -80,7 +80,7 @@ def rows(mesh: MeshReport) -> Iterator[ServiceRow]:
             )
             for one in sorted(found, key=lambda one: one.member.display)
         )
-        healthy = sum(one.is_healthy for one in found)
+        healthy = sum(one.is_healthy for one in found) if mesh.services else None
         yield ServiceRow(name=name, healthy=healthy, declared=len(found), instances=tuple(listed))
 
 
@@ -90,8 +90,8 @@ def warnings(mesh: MeshReport, etcd: EtcdReport) -> Iterator[Problem]:
         return
     if seen is None:
         remedy = (
-            f"run `systemctl start {REGISTRAR_UNIT}`. If it does not stay up, `journalctl -u"
-            f" {REGISTRAR_UNIT}` shows why"
+            f"run `systemctl unmask {REGISTRAR_UNIT}; systemctl restart {REGISTRAR_UNIT}`. If it"
+            f" does not stay up, `journalctl -u {REGISTRAR_UNIT}` shows why"
         )
         detail = f"{REGISTRAR_UNIT} is not running"
         yield warn(Code.REGISTRAR_FAILS, subject="names", detail=detail, remedy=remedy)

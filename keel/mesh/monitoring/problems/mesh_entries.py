@@ -245,8 +245,7 @@ ENTRIES: Mapping[Code, Entry] = {
     ),
     Code.REGISTRAR_FAILS: warning(
         "this node does not update the services' {subject}: {detail}",
-        "fix that problem. If keel must not change the file, set network.hosts_file: off in"
-        " /etc/keel/spec.yaml, and run `keel spec apply`",
+        "make /etc/hosts writable. If the file is immutable, run `chattr -i /etc/hosts`",
     ),
     Code.HEARTBEAT_FAILED: warning(
         "the last request to monitor.heartbeat failed: {detail}",
