@@ -8,11 +8,13 @@ so a replacement can fail one handshake.
 Invariants:
 * (N1) A new key is on disk before its certificate is requested. So an interrupted renewal continues
   with the same key.
-* Nothing is requested or issued while this node's clock is wrong, or unconfirmed since the boot.
+* Nothing is requested or issued while this node's clock is wrong.
 * (N2) The leaves are renewed when they are due, even while the signer is offline.
 * (N3) Old keys are removed only after etcd has presented the newest member certificate in a TLS
   handshake. A member without etcd has no such handshake to wait for.
 * (N4) Renewals on demand leave room below the signer's limit, so that a new root can still sign.
+* (N5) A clock that is unconfirmed since the boot replaces no certificate of a trusted root. Any
+  other certificate is useless at every time, and etcd cannot start with it.
 """
 
 from datetime import datetime, timedelta
@@ -54,7 +56,10 @@ def renew(state: State) -> StepResult:
         if due is None:
             return nothing("no certificate can be extended, because all expire with the root")
         return nothing(f"the next renewal is due at {codec.time_text(due)}")
-    if waiting := local_etcd.until_clock_trusted(host, node, WHAT):
+    waiting = local_etcd.until_clock_trusted(host, node, WHAT)
+    if waiting and view.intermediate.issuer is None and not state.clock_is_off:
+        waiting = None  # (N5)
+    if waiting:
         return _wait_or_fail(view, waiting, now)
     if intermediate:
         with state.locked() as current:

@@ -11,7 +11,7 @@ Invariants:
   offline is awaited until it is removed.
 * (O3) `rotate-ca` drops the old root only when no member and no program needs that root.
   `replace-ca-now` drops the old root at once.
-* `replace-ca-now` ends every certificate, so it needs a clock by which the tend will renew them.
+* `replace-ca-now` ends the programs' certificates too, whose renewal needs a confirmed clock.
 * A signer never uses the number of one of its roots again, not even after a rollback.
 * A rollback revokes all certificates of the new root before the record stops naming that root.
 * `replace-ca-now` signs a CRL with the new root before it writes the record. The old CRL can only
