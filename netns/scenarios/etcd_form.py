@@ -33,6 +33,7 @@ ALL = names(4)
 *EVERYONE, D = ALL
 """EVERYONE forms the cluster while D is cut off."""
 A, B, C = EVERYONE
+TEND_SECONDS = 310.0  # the period of the etcd timer
 FORM = ["keel", "mesh", "etcd", "form"]
 TIMERS = ("keel-mesh-sync.timer", "keel-mesh-etcd.timer")
 PASSES = ("keel-mesh-sync.service", "keel-mesh-etcd.service")
@@ -245,7 +246,8 @@ def comes_later(lab: Lab, report: Report) -> None:
     report.expect(not knows_cluster, "d was left out, and knows of no cluster")
     lab.heal(D)
     begun = time.monotonic()
-    etcdcluster.wait_for_voters(lab, (D,), PATIENCE_SECONDS)
+    # etcd adds no member just after c's return, and the signer then waits for its next tend.
+    etcdcluster.wait_for_voters(lab, (D,), TEND_SECONDS + PATIENCE_SECONDS)
     report.note(f"d votes {time.monotonic() - begun:.0f} s after its link is back")
     after = etcdcluster.expect_one_cluster(lab, report, ALL, "later")
     report.expect(after.identity == before, "d is in the cluster that a, b and c formed")
