@@ -75,6 +75,8 @@ class Successor(StateRecord, frozen=True, kw_only=True):
     """All arguments of the command, by which it recognizes that it is run again."""
     namesakes: tuple[SigningKey, ...] | None = None
     """The other dead members of that name, such as an earlier successor."""
+    others: tuple[SigningKey, ...] | None = None
+    """The command's dead members of other names, which may get their invites only later."""
 
     @property
     def predecessors(self) -> tuple[SigningKey, ...]:

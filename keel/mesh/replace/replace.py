@@ -364,8 +364,13 @@ def _invite(host: Host, spec: Spec, order: Order, found: Survey, target: Target)
         invite_cancellation.cancel(host, spec, target.invite.invite)
     etcd = etcd_hooks.token_info(host, store.require(host))
     namesakes = tuple(one.key for one in found.targets if one.name == target.name and one != target)
+    others = tuple(one.key for one in found.targets if one.name != target.name)
     successor = Successor(
-        name=target.name, replaces=target.key, typed=order.names, namesakes=namesakes or None
+        name=target.name,
+        replaces=target.key,
+        typed=order.names,
+        namesakes=namesakes or None,
+        others=others or None,
     )
     return inviter.make_invite(host, spec, etcd, successor=successor).state
 

@@ -60,6 +60,10 @@ def _earlier_meaning(
     newest_first = sorted(invites, key=lambda invite: invite.made, reverse=True)
     successors = [invite.successor for invite in newest_first if invite.successor]
     # A command may have reused the invite of another command, so all invites are compared.
-    if not any(set(texts) <= set(one.typed) for one in successors):
+    repeated = [one for one in successors if set(texts) <= set(one.typed)]
+    if not repeated:
         successors = [one for one in successors if view.by_key(one.replaces)]
-    return next((one.replaces for one in successors if one.name == text), None)
+    meant = [one.replaces for one in successors if one.name == text]
+    others = (key for one in repeated for key in one.others or ())
+    meant += [key for key in others if succession.of(view, key).name == text]
+    return next(iter(meant), None)
