@@ -54,7 +54,7 @@ def test_a_founder_that_an_earlier_release_voted_out_is_replaced_with_an_export(
 
 
 def test_the_senior_member_creates_a_key(tmp_path):
-    world = five_voters(tmp_path)
+    world = five_voters(tmp_path, has_key=False)
     die(world, "cde", a=1)
     remedy = refused(world, "b", "mesh replace c d e")["remedy"]
     assert remedy.startswith("run `keel mesh recovery-key FILE` on a ")
