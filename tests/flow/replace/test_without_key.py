@@ -13,7 +13,6 @@ from tests.flow.replace.replace_kit import (
     disk_of,
     join,
     join_all,
-    key,
     member_names,
     refused,
     replace,
@@ -58,9 +57,10 @@ def test_the_senior_member_creates_a_key(tmp_path):
     die(world, "cde", a=1)
     remedy = refused(world, "b", "mesh replace c d e")["remedy"]
     assert remedy.startswith("run `keel mesh recovery-key FILE` on a ")
-    run(world, "a", command(remedy, "mesh recovery-key").replace("FILE", str(key(world))))
+    file = world.net.nodes["a"].root / "recovery.key"
+    run(world, "a", command(remedy, "mesh recovery-key").replace("FILE", str(file)))
     world.settle()
-    replace(world, "b", "c d e")
+    replace(world, "b", "c d e", f"--key {file}")
     until_voters(world, "ab")
     assert member_names(world, "a") == "ab"
 
