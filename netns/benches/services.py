@@ -140,14 +140,15 @@ def _systemctl(lab: Lab, name: Name, *words: str) -> float:
 
 
 def _consul_leader(lab: Lab, names: Sequence[Name]) -> Name:
-    """Wait until every server has all instances."""
+    """Wait until every server votes, and has all instances."""
 
     def ask(name: Name, path: str) -> str:
         return lab.exec(name, ["curl", "-s", f"127.0.0.1:8500/v1/{path}"], check=False).stdout
 
     def is_whole() -> bool:
         answers = (ask(name, "health/service/shop?passing") for name in names)
-        return all(answer.count('"Service":{') == len(names) for answer in answers)
+        voters = ask(names[0], "operator/raft/configuration").count('"Voter":true')
+        return {voters, *(answer.count('"Service":{') for answer in answers)} == {len(names)}
 
     lab.wait(is_whole, PATIENCE_SECONDS, "Consul to have all instances")
     leader = ask(names[0], "status/leader")
