@@ -63,7 +63,10 @@ def _earlier_meaning(
     repeated = [one for one in successors if set(texts) <= set(one.typed)]
     if not repeated:
         successors = [one for one in successors if view.by_key(one.replaces)]
-    meant = [one.replaces for one in successors if one.name == text]
-    others = (key for one in repeated for key in one.others or ())
-    meant += [key for key in others if succession.of(view, key).name == text]
-    return next(iter(meant), None)
+    for one in successors:
+        if one.name == text:
+            return one.replaces
+        for key in (one.others or ()) if one in repeated else ():
+            if succession.of(view, key).name == text:
+                return key
+    return None
