@@ -374,7 +374,7 @@ TYPED = {
     "no-break-space-before-a-key": (
         "# a\u00a0comment\nnetwork:\n\u00a0\u00a0wireguard:\n    port: 1\n",
         "\u00a0\u00a0wireguard: unknown key."
-        " Valid keys: installation, node, network, overlays, monitor, backup, etcd."
+        " Valid keys: installation, node, network, overlays, monitor, backup, etcd, services."
         f" Note that line 3 contains U+00A0 (no-break space). {REPLACE_IT}",
     ),
     "no-break-space-behind-a-key": (

@@ -58,7 +58,7 @@ def renew(state: State) -> StepResult:
         return nothing(f"the next renewal is due at {codec.time_text(due)}")
     waiting = local_etcd.until_clock_trusted(host, node, WHAT)
     if waiting and view.intermediate.issuer is None and not state.clock_is_off:
-        waiting = None  # (N5)
+        waiting = None  # The certificate is useless at every time (N5).
     if waiting:
         return _wait_or_fail(view, waiting, now)
     if intermediate:
