@@ -72,7 +72,8 @@ class Services:
             if self._addresses(machine) != {node.address for node in serving}:
                 raise Fault("a service's name lacks an instance", machine)
         keys = {KEYS + node.me.display.encode() for node in serving}
-        if not keys <= site.serving_cluster().data.keys():
+        voter = next(filter(site.may_vote, site.in_mesh()))
+        if not keys <= site.served_cluster(voter).data.keys():
             raise Fault("etcd lacks the key of an instance")
 
     def _addresses(self, machine):
