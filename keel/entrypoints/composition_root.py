@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, TextIO
 from keel.mesh.etcdstate.numbered import newest_complete
 from keel.places.paths import Paths
 from keel.ports import Host
-from keel.ports.snapshots import SnapshotContent
+from keel.ports.snapshots import Selection, SnapshotContent
 from keel.system.channel_client import HttpChannel
 from keel.system.clock import SystemClock
 from keel.system.console import StderrConsole
@@ -77,10 +77,13 @@ def compose(
 
         return NetlinkLinks()
 
-    def open_snapshot(file: Path, name: Path) -> AbstractContextManager[SnapshotContent]:
+    def open_snapshot(
+        file: Path, name: Path, selection: Selection
+    ) -> AbstractContextManager[SnapshotContent]:
         from keel.system.snapshot_file import SnapshotReader
 
-        return SnapshotReader(paths, files, machine, clock, console).open_snapshot(file, name)
+        reader = SnapshotReader(paths, files, machine, clock, console)
+        return reader.open_snapshot(file, name, selection)
 
     def serve_page(port: int, first: Page) -> AbstractContextManager[PageServer]:
         from keel.system import page_server

@@ -6,6 +6,8 @@ from datetime import datetime
 from pathlib import Path
 from typing import Protocol
 
+from msgspec import Struct
+
 from keel.ports.etcd import KeyCount, KeyValue
 from keel.values.types import Secret, WgKey
 
@@ -52,11 +54,33 @@ class SnapshotFiles(Protocol):
         """The command that copies snapshots to a directory, outside keel's sandbox."""
 
 
+class Selection(Struct, frozen=True, kw_only=True):
+    """The keys to read from a snapshot. The default is all keys, as etcd served them last."""
+
+    prefixes: tuple[bytes, ...] = (b"",)
+    before: int = 0
+    """Ignore this revision and all later ones, unless it is 0."""
+    with_deleted: bool = False
+    """A deleted key keeps its last value, unless the lease of that value has ended."""
+    max_bytes: int | None = None
+    """Refuse the snapshot if the keys' names need more memory."""
+
+
+class Write(Struct, frozen=True, kw_only=True):
+    revision: int
+    key: bytes
+    is_deletion: bool
+
+
 class SnapshotContent(Protocol):
     """The keys and leases of an open snapshot file."""
 
     verified: bool
     """False for a database without a checksum."""
+    revision: int
+    """The newest revision."""
+    compacted: int
+    """The oldest revision whose keys the history has completely."""
 
     def __len__(self) -> int:
         """The number of keys."""
@@ -67,6 +91,9 @@ class SnapshotContent(Protocol):
     def with_prefix(self, prefix: bytes) -> Iterator[KeyValue]:
         """The keys that begin with `prefix`, in order. No other value is read."""
 
+    def writes(self, prefix: bytes) -> Iterator[Write]:
+        """The history of the keys that begin with `prefix`, the newest write first."""
+
     def keep_only(self, prefix: bytes) -> None:
         """Forget the keys that do not begin with `prefix`."""
 
@@ -74,7 +101,7 @@ class SnapshotContent(Protocol):
         """The TTL that the lease was granted with."""
 
 
-OpenSnapshot = Callable[[Path, Path], AbstractContextManager[SnapshotContent]]
+OpenSnapshot = Callable[[Path, Path, Selection], AbstractContextManager[SnapshotContent]]
 """Opens a snapshot file, or refuses a bad one. Messages call the file by the second path."""
 
 

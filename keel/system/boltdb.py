@@ -88,7 +88,7 @@ class Database(Struct, frozen=True):
         """The bucket's entries, in the order of their keys."""
         return self._tree(self._root_of(name))
 
-    def last_entries(self, name: bytes, limit: int) -> Iterator[Entry]:
+    def last_entries(self, name: bytes, limit: int | None) -> Iterator[Entry]:
         """The bucket's last entries, the last one first."""
         return islice(self._leaves(self._root_of(name), step=-1), limit)
 

@@ -9,6 +9,11 @@ REVISION_BYTES = 17
 KEY, MOD_REVISION, VERSION, VALUE, LEASE = 1, 3, 4, 5, 6  # the fields of mvccpb.KeyValue
 
 
+def revision(raw: bytes) -> int:
+    """Parse an entry's key, or a value of the same form."""
+    return int.from_bytes(raw[:8])
+
+
 def is_deletion(entry: boltdb.Entry) -> bool:
     return len(entry.key) > REVISION_BYTES
 

@@ -23,7 +23,7 @@ import shlex
 import stat
 import tempfile
 import zlib
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from itertools import chain
 from pathlib import Path
@@ -35,6 +35,7 @@ from keel.mesh.etcd.backup import copy_formats, protobuf
 from keel.places.paths import Paths
 from keel.ports import Clock, Console, Files, Machine, Pace
 from keel.ports.etcd import KeyValue
+from keel.ports.snapshots import Selection, Write
 from keel.results.errors import Refused
 from keel.system import boltdb, etcd_progress, etcd_records
 from keel.system.files import disk_errors
@@ -44,6 +45,7 @@ DIGEST_BYTES = hashlib.sha256().digest_size
 GZIP_MAGIC = b"\x1f\x8b"
 MAX_UNPACKED_BYTES = 16 << 30  # twice etcd's largest quota
 RESERVE_BYTES = 512 << 20
+NAME_BYTES = 220  # the memory that each key needs, apart from the characters of its name
 LEASE_ID, LEASE_TTL = 1, 2  # the fields of leasepb.Lease
 LIST_REMEDY = "`keel mesh etcd backup list` shows this member's snapshots"
 BAD_FILE_REMEDY = f"copy the file again, or use another snapshot. {LIST_REMEDY}"
@@ -54,6 +56,8 @@ class SnapshotKeys:
 
     def __init__(self, database: boltdb.Database, name: Path, *, verified: bool) -> None:
         self.verified = verified
+        self.compacted = etcd_progress.compacted_revision(database)
+        self.revision = max(self.compacted, etcd_progress.last_revision(database))
         self._database = database
         self._name = name
         self._places: dict[bytes, tuple[int, int]] = {}
@@ -73,6 +77,17 @@ class SnapshotKeys:
                 stored = etcd_records.stored_key(self._database.read(*self._places[key]))
                 yield KeyValue(key=key, value=stored.value, lease=stored.lease)
 
+    def writes(self, prefix: bytes) -> Iterator[Write]:
+        """Yield the history of the keys that begin with `prefix`, the newest write first."""
+        entries = self._database.last_entries(b"key", None)
+        with _errors(self._name):
+            for key, entry in _with_keys(self._database, entries):
+                if key.startswith(prefix):
+                    revision = etcd_records.revision(entry.key)
+                    yield Write(
+                        revision=revision, key=key, is_deletion=etcd_records.is_deletion(entry)
+                    )
+
     def keep_only(self, prefix: bytes) -> None:
         """Forget the keys that do not begin with `prefix`."""
         for key in [key for key in self._places if not key.startswith(prefix)]:
@@ -82,15 +97,26 @@ class SnapshotKeys:
         """The TTL that the lease was granted with, or 0 if the snapshot lacks the lease."""
         return self._leases.get(lease, 0)
 
-    def load(self) -> Iterator[int]:
+    def load(self, selection: Selection) -> Iterator[int]:
         """Replay the history as etcd does at its start. Yields the number of records so far."""
-        for number, (key, entry) in enumerate(_history(self._database), 1):
-            if etcd_records.is_deletion(entry):
-                self._places.pop(key, None)
-            else:
-                self._places[key] = (entry.offset, entry.size)
-            yield number
         self._leases = dict(_leases(self._database))
+        used_bytes = 0
+        for number, (key, entry) in enumerate(_history(self._database), 1):
+            yield number
+            is_late = 0 < selection.before <= etcd_records.revision(entry.key)
+            if is_late or not key.startswith(selection.prefixes):
+                continue
+            if not etcd_records.is_deletion(entry):
+                used_bytes += 0 if key in self._places else NAME_BYTES + len(key)
+                self._places[key] = (entry.offset, entry.size)
+            elif key in self._places and (not selection.with_deleted or self._has_expired(key)):
+                del self._places[key]
+            if selection.max_bytes is not None and used_bytes > selection.max_bytes:
+                raise _unreadable(f"{self._name} has too many keys", "use a longer prefix")
+
+    def _has_expired(self, key: bytes) -> bool:
+        lease = etcd_records.stored_key(self._database.read(*self._places[key])).lease
+        return lease != 0 and lease not in self._leases
 
 
 class SnapshotReader(Struct, frozen=True):
@@ -101,7 +127,7 @@ class SnapshotReader(Struct, frozen=True):
     console: Console
 
     @contextmanager
-    def open_snapshot(self, file: Path, name: Path) -> Iterator[SnapshotKeys]:
+    def open_snapshot(self, file: Path, name: Path, selection: Selection) -> Iterator[SnapshotKeys]:
         """Open a snapshot. Messages call the file `name`, as `file` may be a decrypted copy."""
         with ExitStack() as stack:
             with _errors(name):
@@ -114,7 +140,7 @@ class SnapshotReader(Struct, frozen=True):
                     boltdb.Database(source.fileno(), header), name, verified=verified
                 )
                 pace = Pace(self.clock)
-                for number in keys.load():
+                for number in keys.load(selection):
                     if pace.due():
                         self.console.waiting(f"Reading the snapshot: {number} records done")
             yield keys
@@ -182,7 +208,13 @@ def applied_index(file: Path) -> int:
 
 def _history(database: boltdb.Database) -> Iterator[tuple[bytes, boltdb.Entry]]:
     """Yield each write and each deletion with its key, oldest first."""
-    for entry in database.bucket(b"key"):
+    return _with_keys(database, database.bucket(b"key"))
+
+
+def _with_keys(
+    database: boltdb.Database, entries: Iterable[boltdb.Entry]
+) -> Iterator[tuple[bytes, boltdb.Entry]]:
+    for entry in entries:
         # `etcdutl snapshot restore --bump-revision` writes an empty record, so every reset leaves
         # one. That record names no key, and survives compaction and defragmentation.
         if entry.size:

@@ -1,4 +1,4 @@
-"""Times `compare` and the dry run of a restore with many keys, and with a few large values."""
+"""Times `compare` and restores with many keys, with a few large values, and with 200 MB."""
 
 from __future__ import annotations
 
@@ -18,6 +18,7 @@ from netns.steps import etcdcluster
 
 FEW, MANY = 20_000, 200_000
 VALUE_BYTES = 100
+LARGE_KEYS = 146_000  # With values of 1 kB, the database has 200 MB.
 RATIO = 12.0
 SECONDS = 1800.0
 FILL = Path(inside.__file__).parent / "fill_keys.py"
@@ -54,6 +55,34 @@ def measure(lab: Lab, names: Sequence[Name], rounds: int) -> list[Row]:
             keel=rows.listed(large.compare, 1),
             beside=f"without them {rows.listed(few.compare, 1)}",
         ),
+    ]
+
+
+def measure_history(lab: Lab, names: Sequence[Name], rounds: int) -> list[Row]:
+    """Delete six keys of an empty cluster and of a large one, and get them back."""
+    here = names[0]
+    etcdcluster.wait_for_voters(lab, names)
+    fill(lab, here, "/app/", 0, 6, VALUE_BYTES)
+    small = undeletions(lab, here, rounds)
+    fill(lab, here, "/bulk/", 0, LARGE_KEYS, 1000)
+    return [*small, *undeletions(lab, here, rounds)]
+
+
+def undeletions(lab: Lab, name: Name, rounds: int) -> list[Row]:
+    command = ["keel", "mesh", "etcd", "restore", "--deleted", "--prefix", "/app/"]
+    save = ["sh", "-ec", f"{etcdcluster.ENV}etcdctl snapshot save /root/bare.db"]
+    bare, dry_run, real = [], [], []
+    for _ in range(rounds):
+        etcdcluster.query(lab, name, "del", "/app/", "--prefix")
+        bare.append(timed(lab, name, save))
+        dry_run.append(timed(lab, name, [*command, "--dry-run"]))
+        real.append(timed(lab, name, command))
+        lab.exec(name, ["sh", "-ec", "rm /var/lib/keel/snapshots/2*"])
+    size = int(lab.exec(name, ["stat", "--format=%s", "/root/bare.db"]).stdout)
+    beside = f"`etcdctl snapshot save` {rows.listed(bare, 1)}"
+    return [
+        Row(what=f"{what}, {size / 1e6:.0f} MB (s)", keel=rows.listed(times, 1), beside=beside)
+        for what, times in (("`restore --deleted`", real), ("its dry run", dry_run))
     ]
 
 

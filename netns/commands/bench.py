@@ -93,6 +93,7 @@ class Part(StrEnum):
     ALERT = "alert"
     REPLACE = "replace"
     KEYS = "keys"
+    HISTORY = "history"
     CLIENT = "client"
     PATHS = "paths"
     RELAY = "relay"
@@ -134,6 +135,7 @@ parts:
   alert      time from the loss of the quorum to the alert
   replace    time from `keel mesh replace` of a dead signer to three voters
   keys       duration of `compare` and of a restore's dry run with many keys
+  history    duration of a restore from etcd's history, also with 200 MB
   client     duration of restores and cost of the Python client, compared with a script and etcd3gw
   paths      time until members find a path after a join, a cut and a move
   relay      throughput and CPU time, direct and relayed, compared with wireguard-go and Nebula
@@ -263,6 +265,7 @@ def measure(asked: Wanted) -> Iterator[Row]:
         Part.SERVICES: registered,
         Part.SERVICES_IDLE: registered_and_idle,
         Part.KEYS: many_keys,
+        Part.HISTORY: history,
         Part.CLIENT: client_and_restores,
     }
     for part, run in separate.items():
@@ -466,6 +469,13 @@ def many_keys(asked: Wanted) -> list[Row]:
         lab.up(members=len(THREE), link=SHORT)
         mesh.join_all(lab, THREE)
         return keys.measure(lab, THREE, asked.rounds)
+
+
+def history(asked: Wanted) -> list[Row]:
+    with BenchLab(f"{_instance()}-history") as lab:
+        lab.up(members=len(THREE), link=SHORT)
+        mesh.join_all(lab, THREE)
+        return keys.measure_history(lab, THREE, asked.rounds)
 
 
 def client_and_restores(asked: Wanted) -> Iterator[Row]:

@@ -22,7 +22,7 @@ from keel.mesh.etcdclient import GatewayClient
 from keel.mesh.etcdconf import QUOTA_DEFAULT_BYTES
 from keel.places.paths import Paths
 from keel.ports.etcd import KeyValue
-from keel.ports.snapshots import SnapshotContent
+from keel.ports.snapshots import Selection, SnapshotContent
 from keel.results.errors import EtcdError, Refused
 from keel.system.clock import SystemClock
 from keel.system.snapshots import SnapshotDisk
@@ -56,9 +56,11 @@ def etcdctl(member: Member, *words: str) -> None:
     subprocess.run((*argv, *options, *words), check=True, timeout=PATIENCE_SECONDS)
 
 
-def opened(file: Path) -> AbstractContextManager[SnapshotContent]:
+def opened(
+    file: Path, selection: Selection | None = None
+) -> AbstractContextManager[SnapshotContent]:
     host = compose(verbose=False, stderr=io.StringIO(), paths=Paths(file.parent))
-    return host.open_snapshot(file, file)
+    return host.open_snapshot(file, file, selection or Selection())
 
 
 def write(etcd: GatewayClient, keys: Iterable[KeyValue]) -> restore_checks.Demand:
@@ -115,6 +117,30 @@ def test_keel_reads_from_etcds_files_what_etcd_serves(network: Network, layer: s
     member.kill()
     with opened(database) as keys:
         assert (keys.verified, list(keys)) == (False, held)
+
+
+@pytest.mark.parametrize("layer", ["appliance", "newer"])
+def test_a_snapshot_has_the_history_that_etcd_serves(network: Network, layer: str) -> None:
+    member, etcd = start(network, layer)
+    file = member.scratch / "snapshot"
+    history(etcd)
+    etcdctl(member, "lease", "revoke", "7")
+    etcdctl(member, "snapshot", "save", str(file))
+    with opened(file) as keys:
+        oldest, newest = keys.compacted, keys.revision
+        revisions = {write.revision for write in keys.writes(b"")}
+    assert newest == etcd.count_keys().revision
+    assert revisions >= set(range(oldest + 1, newest + 1))
+    with pytest.raises(EtcdError, match="compacted"):
+        etcd.count_keys(revision=oldest - 1)
+    last: dict[bytes, KeyValue] = {}
+    for revision in range(oldest, newest + 1):
+        served = list(read_all(etcd, SystemClock(), revision, prefix=b"\xff"))
+        last |= {one.key: one for one in served}
+        with opened(file, Selection(prefixes=(b"\xff",), before=revision + 1)) as keys:
+            assert list(keys) == served
+    with opened(file, Selection(prefixes=(b"\xff",), with_deleted=True)) as keys:
+        assert list(keys) == [last[key] for key in sorted(last) if last[key].lease != 7]
 
 
 @pytest.mark.parametrize("layer", ["appliance", "newer"])

@@ -1,19 +1,20 @@
 """Restores snapshots in a real cluster, and follows the hint of every refusal.
 
-b has joined as a learner. The cases are several kinds of file, an election with real leases, a
-value that etcd rejects, a restore that is killed, one during which etcd restarts and changes its
-leader, and a quota that is too small.
+b has joined as a learner. The cases are etcd's history, several kinds of file, an election with
+real leases, a value that etcd rejects, a restore that is killed, one during which etcd restarts and
+changes its leader, and a quota that is too small.
 """
 
 import json
 import re
+import shlex
 from pathlib import Path
 from typing import Any
 
 from netns import inside
 from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
-from netns.network.topology import names
+from netns.network.topology import Name, names
 from netns.scenario import Report
 from netns.steps import etcdcluster, etcdoptions
 
@@ -99,6 +100,7 @@ def run(lab: Lab, report: Report) -> None:
     etcdcluster.rejoin_as_learner(lab, B)
     etcdcluster.wait_for_write(lab, A, "first", "by a", PATIENCE_SECONDS)
     lab.exec(A, ["sh", "-euc", FOREIGN])
+    history(lab, report)
     files(lab, report)
     terminal(lab, report)
     leases(lab, report)
@@ -106,6 +108,34 @@ def run(lab: Lab, report: Report) -> None:
     disturbed(lab, report)
     large_value(lab, report)
     small_quota(lab, report)
+
+
+def history(lab: Lab, report: Report) -> None:
+    """Three of six deleted keys are newer than the only snapshot, which a has."""
+    fill(lab, "/app/old-", 3, 10)
+    snapshot(lab)
+    fill(lab, "/app/new-", 3, 10)
+    etcdcluster.query(lab, A, "del", "/app/", "--prefix")
+    command = [*RESTORE, "--deleted", "--prefix", "/app/"]
+    lab.exec(B, command)
+    report.expect(count(lab, "/app/") == 6, f"`{shlex.join(command)}` on b recreates six keys")
+
+    etcdcluster.query(lab, A, "put", "/app/old-0000001", "bad")
+    listing = lab.exec(C, [*RESTORE, "--prefix", "/app/"], check=False).stderr
+    revision = re.findall(r"revision (\d+): wrote /app/old-0000001\n", listing)[-1]
+    lab.exec(C, [*RESTORE, "--prefix", "/app/", "--before", revision])
+    value = etcdcluster.get(lab, A, "/app/old-0000001")
+    report.expect(value == "v" * 10, "--before with the listed revision undoes a bad write")
+
+    etcdcluster.query(lab, A, "del", "/app/", "--prefix")
+    newest = etcdcluster.query(lab, A, "put", "later", "write")["header"]["revision"]
+    etcdcluster.etcdctl(lab, A, "compact", "--physical", str(newest))
+    error = json.loads(lab.exec(A, [*command, "--json"], check=False).stdout)
+    (step,) = error["next"]
+    lab.exec(Name(step["on"]), shlex.split(step["command"]))
+    is_back = (step["on"], count(lab, "/app/")) == (C, 6)
+    report.expect(is_back, f"after a compaction, the hint recreates them: {error['summary']}")
+    etcdcluster.query(lab, A, "del", "/app/", "--prefix")
 
 
 def files(lab: Lab, report: Report) -> None:

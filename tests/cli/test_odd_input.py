@@ -64,6 +64,7 @@ ORDINARY = {
     "NAME=ADDRESS:PORT": ("b=203.0.113.2:51820",),
     "NODE|FILE": ("b", "new"),
     "PORT": ("8080",),
+    "REVISION": ("2",),
     "FILE": ("passphrase", "export", "empty", "new"),
     "KEY": (age.recipient_of(b"ordinary"),),
     "PATH": ("export", "directory"),

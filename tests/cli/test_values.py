@@ -32,6 +32,7 @@ WORDS = {
     "ADDRESS:PORT",
     "NAME=ADDRESS:PORT",
     "PORT",
+    "REVISION",
 }
 """The metavars for which `read_word` is the right reader."""
 

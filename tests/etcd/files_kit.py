@@ -15,6 +15,7 @@ from keel.mesh.etcd.cluster.upgrade import COUNT_LEARNERS
 from keel.ports import Host
 from keel.ports.etcd import EtcdApi, KeyValue
 from keel.ports.local_etcd import DataProgress
+from keel.ports.snapshots import Selection
 
 KEY = b"written last"
 
@@ -184,7 +185,7 @@ def expect_true_snapshot(etcds: Etcds) -> None:
     host, etcd, file = etcds.host("a"), etcds.client("a"), etcds.save_snapshot()
     revision = etcd.count_keys().revision
     served = etcd.read_range(b"\0", b"\0", limit=100, revision=revision).keys
-    with host.open_snapshot(file, file) as keys:
+    with host.open_snapshot(file, file, Selection()) as keys:
         _expect((True, served), (keys.verified, tuple(keys)))
     _expect(revision, snapshots.inspect(host, file)[0])
     _expect(etcd.status().applied_index, host.snapshots.applied_index(file))

@@ -6,6 +6,8 @@ from collections.abc import Sequence
 from keel.system import boltdb
 
 PAGE = 4096
+Record = tuple[int, bytes, bytes | None, int]
+"""A revision, a key, its value or None for a deletion, and its lease."""
 
 
 def varint(value: int) -> bytes:
@@ -50,6 +52,18 @@ def with_applied(raw: bytes, index: int) -> bytes:
     return raw[:at] + index.to_bytes(8) + raw[at + 8 :]
 
 
+def _revision(main: int, sub: int) -> bytes:
+    return main.to_bytes(8) + b"_" + sub.to_bytes(8)
+
+
+def _record(
+    sub: int, main: int, key: bytes, value: bytes | None, lease: int
+) -> tuple[bytes, bytes]:
+    if value is None:
+        return _revision(main, sub) + b"t", message({1: key})
+    return _revision(main, sub), message({1: key, 3: main, 5: value, 6: lease})
+
+
 def database(
     data: dict[bytes, bytes],
     leased: dict[bytes, int],
@@ -61,19 +75,18 @@ def database(
     term: int = 0,
     is_learner: dict[int, bool] | None = None,
     raft_voters: Sequence[int] = (),
+    history: Sequence[Record] | None = None,
+    compacted: int = 0,
 ) -> bytes:
     """The pages are: two headers, the root, the keys, the leases, and `rest`. `bumped` adds the
     empty record that `etcdutl snapshot restore --bump-revision` leaves."""
-    values = [
-        message({1: key, 3: applied, 5: value, 6: leased.get(key, 0)})
-        for key, value in data.items()
-    ]
+    if history is None:
+        history = [(applied, key, value, leased.get(key, 0)) for key, value in data.items()]
+    records = [_record(2 * number, *one) for number, one in enumerate(history, 1)]
     if bumped:
-        values.insert(len(values) // 2, b"")
-    records = [
-        (applied.to_bytes(8) + b"_" + number.to_bytes(8), value)
-        for number, value in enumerate(values, 1)
-    ]
+        revision = history[len(history) // 2][0] if history else applied
+        records.append((_revision(revision, len(history) // 2 * 2 + 1), b""))
+        records.sort()
     granted = [
         (id.to_bytes(8, signed=True), message({1: id, 2: ttl})) for id, ttl in leases.items()
     ]
@@ -81,6 +94,8 @@ def database(
     first_pages = {b"key": 3, b"lease": 3 + len(keys) // PAGE}
     buckets = [(name, boltdb.BUCKET.pack(page, 0)) for name, page in first_pages.items()]
     numbers = [(b"consistent_index", applied.to_bytes(8)), (b"term", term.to_bytes(8))]
+    if compacted:
+        numbers.insert(1, (b"scheduledCompactRev", _revision(compacted, 0)))
     conf_state = _json({"voters": sorted(raft_voters), "auto_leave": False})
     meta = boltdb.BUCKET.pack(0, 0) + leaf([(b"confState", conf_state), *numbers])
     listed = [(b"%x" % id, _member(id, is_learner=one)) for id, one in (is_learner or {}).items()]

@@ -269,5 +269,5 @@ def _no_etcd(address: IPv6Address) -> EtcdApi:
     raise EtcdError(14, f"no etcd at {address}")
 
 
-def _no_snapshot(file: Path, *_: Path) -> NoReturn:
+def _no_snapshot(file: Path, *_: object) -> NoReturn:
     raise AssertionError(f"no etcd reads {file}")

@@ -7,23 +7,26 @@ from pathlib import Path
 from typing import Any
 
 from keel.cli import next_steps, prompt, render
-from keel.cli.command_types import Report, absolute, argument, changes, flag, reads, report
+from keel.cli.command_types import Report, absolute, argument, changes, either, flag, reads, report
 from keel.cli.values import UNSET_VARIABLE
 from keel.mesh.etcd.backup import compare as compare_flow, restore as restore_flow
-from keel.mesh.etcd.backup.restore import LEASED, OLD_STATE, Request, Survey, count_of
+from keel.mesh.etcd.backup.compare import count_of
+from keel.mesh.etcd.backup.restore import LEASED, OLD_STATE, Survey
 from keel.mesh.etcd.backup.restore_protection import DECLARATIONS, MAX_PREFIX_BYTES
 from keel.mesh.etcd.backup.restore_record import Begun, Scope, shell_word, undo_command
+from keel.mesh.etcd.backup.restore_source import Request
 from keel.mesh.etcd.cluster import non_member
 from keel.mesh.node import store
 from keel.ports import Host
 from keel.ports.etcd import KeyValue
 from keel.ports.files import common_length
 from keel.results import rule_names
-from keel.results.errors import Refused
+from keel.results.errors import Refused, UsageError
 
 MAX_KEYS_SHOWN = 100
 EXCERPT_BYTES = 40
 CONTEXT_BYTES = 10
+MAX_REVISION = 2**53 - 1  # A message to another member carries no larger number.
 
 
 @reads("keel mesh etcd compare oslo", argument("name", "NAME", "the member to compare with"))
@@ -76,11 +79,23 @@ def _prefix(text: str) -> bytes:
     return prefix
 
 
+def _revision(text: str) -> int:
+    if not (text.isascii() and text.isdigit() and 0 < int(text) <= MAX_REVISION):
+        raise ValueError("expected the number of a revision, such as 1207")
+    return int(text)
+
+
 @changes(
-    "keel mesh etcd restore /var/lib/keel/snapshots/20260301T080012Z.db --dry-run",
-    argument("file", "FILE", "the snapshot, which may be gzipped or encrypted", type=absolute),
+    "keel mesh etcd restore --deleted --prefix /app/ --dry-run",
+    argument(
+        "file", "FILE", "the snapshot, which may be gzipped or encrypted", type=absolute, nargs="?"
+    ),
     argument("--key", "FILE", "decrypt the snapshot with the private key in FILE", type=absolute),
     argument("--prefix", "PREFIX", "restore only the keys that begin with PREFIX", type=_prefix),
+    either(
+        flag("--deleted", "recreate the deleted keys from the history, and change no other key"),
+        argument("--before", "REVISION", "undo this write and all later ones", type=_revision),
+    ),
     flag("--only-missing", "only recreate deleted keys, and change no key that exists"),
     flag("--without-checksum", "accept a file that has no checksum, such as etcd's member/snap/db"),
     flag("--leased-keys", "also restore and delete keys that have a lease, such as locks"),
@@ -90,20 +105,27 @@ def _prefix(text: str) -> bytes:
 def restore(
     host: Host,
     *,
-    file: Path,
     dry_run: bool,
+    file: Path | None = None,
     key: Path | None = None,
     prefix: bytes | None = None,
+    deleted: bool = False,
+    before: int | None = None,
     only_missing: bool = False,
     without_checksum: bool = False,
     leased_keys: bool = False,
     without_undo: bool = False,
     yes: bool = False,
 ) -> Report:
-    """Restore etcd's keys and values from a snapshot.
+    """Restore etcd's keys and values from etcd's history, or from a snapshot.
 
-    Stop the programs that write to etcd, then run this command on one member. etcd keeps running
-    on all members.
+    etcd has the history of the last hour. Without FILE, --deleted and --before use that history,
+    on any voter. With neither option, the command only lists the last writes and their revisions.
+    If the history is too short, it names the member with the best snapshot. With FILE, both
+    options use the history in that snapshot.
+
+    For a full restore, stop the programs that write to etcd, then run this command on one member.
+    etcd keeps running on all members.
 
     Keys that are not in the snapshot are deleted. On a terminal, the command asks before it deletes
     keys. Keys with a lease, such as locks, are neither restored nor deleted without --leased-keys.
@@ -120,13 +142,20 @@ def restore(
 
     If the restore is interrupted, run the same command again on the same member.
     """
+    if file is None and (key or without_checksum):
+        raise UsageError("--key and --without-checksum need FILE", command="keel mesh etcd restore")
     request = Request(
         file=file,
         key=key,
         without_checksum=without_checksum,
         leased_keys=leased_keys,
         without_undo=without_undo,
-        scope=Scope(prefix=prefix or b"", only_missing=only_missing),
+        scope=Scope(
+            prefix=prefix or b"",
+            only_missing=only_missing or deleted,
+            deleted=deleted,
+            before=before or 0,
+        ),
     )
 
     def confirm(survey: Survey) -> bool:
@@ -150,26 +179,31 @@ def _ask(host: Host, survey: Survey) -> None:
         raise Refused(
             "restore-not-confirmed",
             "the restore was not confirmed, so no key was changed",
-            "to restore the snapshot, run the command again and answer y, or add --yes",
+            "to restore the keys, run the command again and answer y, or add --yes",
         )
 
 
 def _restored(host: Host, result: restore_flow.Restored, request: Request) -> Report:
     counts, scope = result.survey.counts, request.scope
     totals: dict[str, Any] = {kind: counts[kind] for kind in ("back", "changed", "deleted")}
+    source = "the history" if scope.uses_history else "the snapshot"
     if result.survey.writes:
+        what = "keys from the history" if scope.uses_history else source
         text = (
-            f"Restored the snapshot: recreated {count_of(totals['back'])},"
+            f"Restored {what}: recreated {count_of(totals['back'])},"
             f" reverted {count_of(totals['changed'])} and deleted {count_of(totals['deleted'])}."
         )
     elif result.survey.protected:
         leased = " and keys with a lease" if counts[LEASED] else ""
-        text = f"Nothing to do: only protected keys{leased} differ from the snapshot."
+        text = f"Nothing to do: only protected keys{leased} differ from {source}."
     elif counts[LEASED]:
-        text = "Nothing to do: only keys with a lease differ from the snapshot."
+        text = f"Nothing to do: only keys with a lease differ from {source}."
     elif scope.only_missing:
-        keys = "key with the prefix" if scope.prefix else "key of the snapshot"
+        keys = "key with the prefix" if scope.prefix else f"key of {source}"
         text = f"Nothing to do: no {keys} is missing."
+    elif scope.before:
+        keys = "key with the prefix" if scope.prefix else "key"
+        text = f"Nothing to do: every {keys} is as it was before revision {scope.before}."
     elif scope.prefix:
         text = "Nothing to do: no key with the prefix differs from the snapshot."
     else:

@@ -7,6 +7,7 @@ from keel.mesh import etcdmsg
 from keel.mesh.channel.handler_types import Handler, Request
 from keel.mesh.channel.limits import SLOW, STARTS_PASS
 from keel.mesh.channel.worker_api import MAX_ANSWER_BYTES, WorkerRequest
+from keel.mesh.etcd.backup import snapshot_search
 from keel.mesh.etcd.ca import enrol, revocation, signing, stale_signer
 from keel.mesh.etcd.cluster import (
     add_learners,
@@ -62,6 +63,7 @@ from keel.mesh.membership.records import (
     ROTATION_PHASE,
     SERVICES,
     SETTINGS,
+    SNAPSHOT_SEARCH,
     SOCKETS,
     TERMS,
     TYPED,
@@ -131,6 +133,9 @@ def kinds() -> Mapping[str, Handler]:
         CALL_BACK: Handler(call_back.CallBack, call_back.answer, only_reads=True),
         SETTINGS: Handler(Ask, shared_settings.answer),
         SERVICES: Handler(service_copies.AskServices, service_copies.answer, only_reads=True),
+        SNAPSHOT_SEARCH: Handler(
+            snapshot_search.Search, snapshot_search.answer, SLOW, only_reads=True
+        ),
     }
 
 

@@ -64,6 +64,7 @@ DATA_COPY = "data-copy"  # asks how far a member is with its copy of etcd's data
 LOG_END = "log-end"  # asks how far a member's raft log goes, before the sender's etcd starts
 COMMANDS = "commands"  # asks whether a member runs the --run command of a program
 TERMS = "terms"  # asks for the terms of the committed entries in a member's raft log
+SNAPSHOT_SEARCH = "snapshot-search"  # asks for a member's best snapshot for a restore
 
 _KIB = 1024
 MAX_COUNTER = 2**53 - 1  # the largest integer that every JSON reader keeps exactly

@@ -112,3 +112,7 @@ def one_line(name: str) -> str:
     """Shorten a key's name and escape its control characters, so that it prints as one line."""
     text = name[:MAX_NAME_CHARS] + ("..." if len(name) > MAX_NAME_CHARS else "")
     return "".join(char if char.isprintable() else ascii(char)[1:-1] for char in text)
+
+
+def count_of(count: int, noun: str = "key") -> str:
+    return f"{count} {noun}{'' if count == 1 else 's'}"

@@ -25,32 +25,34 @@ The order of the steps keeps these invariants: check, confirm, protect the sourc
 cluster's revision, take the snapshot, record it, write, and remove the record.
 """
 
-import os
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
 from msgspec import Struct, field
 
 from keel.mesh.etcd.backup import (
-    encryption,
     restore_checks,
+    restore_history,
     restore_record,
-    retention,
+    restore_source,
     snapshots,
 )
-from keel.mesh.etcd.backup.compare import Change, Progress, differences, one_line, printable
+from keel.mesh.etcd.backup.compare import (
+    Change,
+    Progress,
+    count_of,
+    differences,
+    one_line,
+    printable,
+)
 from keel.mesh.etcd.backup.key_reader import prefix_range, read_all
 from keel.mesh.etcd.backup.restore_batches import Batch, batches
-from keel.mesh.etcd.backup.restore_protection import (
-    DECLARATIONS,
-    Declared,
-    Protection,
-    declared,
-)
+from keel.mesh.etcd.backup.restore_protection import DECLARATIONS, Protection, declared
 from keel.mesh.etcd.backup.restore_record import Begun, Order, Scope
+from keel.mesh.etcd.backup.restore_source import Request, Source
 from keel.mesh.etcd.backup.restore_writes import Writer
 from keel.mesh.etcd.backup.retries import RETRY_SECONDS, retried
 from keel.mesh.etcdstate.remedies import PATRONI_STEPS
@@ -58,38 +60,26 @@ from keel.mesh.node import store
 from keel.mesh.node.store import Node
 from keel.ports import Host
 from keel.ports.etcd import KeyValue
-from keel.ports.snapshots import SnapshotContent
-from keel.results.errors import DiskTrouble, Refused
+from keel.results.errors import Refused
 from keel.results.outcome import Plan, Row
 from keel.values.types import LOCALHOST
 
 MAX_SHOWN = 20
 LEASED = "leased"
 LOSSES = {
-    "deleted": ("delete", "delete {keys} (created after the snapshot)"),
-    "changed": ("set-back", "revert {keys} (changed after the snapshot)"),
+    "deleted": ("delete", "delete {keys} (created {since})"),
+    "changed": ("set-back", "revert {keys} (changed {since})"),
 }
 """The kinds of change that lose newer data, each with the action and the text of its plan step."""
-RECREATED = {"back": ("write-back", "recreate {keys} (deleted after the snapshot)")}
+RECREATED = {"back": ("write-back", "recreate {keys} (deleted {since})")}
 OLD_STATE = f"Their program may act on the old values. {PATRONI_STEPS}"
-
-
-class Request(Struct, frozen=True, kw_only=True):
-    file: Path
-    key: Path | None = None
-    """The private key for an encrypted copy."""
-    without_checksum: bool = False
-    leased_keys: bool = False
-    without_undo: bool = False
-    scope: Scope = field(default_factory=Scope)
 
 
 class Survey(Struct):
     """The number of changes of each kind, and the first keys of each kind. A kind is a value of
     Change.restored, or LEASED for a key that is skipped."""
 
-    is_partial: bool = False
-    """The restore is limited by --prefix or --only-missing."""
+    scope: Scope = field(default_factory=Scope)
     counts: Counter[str] = field(default_factory=Counter)
     examples: dict[str, list[str]] = {}
     protected: Counter[bytes] = field(default_factory=Counter)
@@ -103,6 +93,10 @@ class Survey(Struct):
         self.counts[kind] += 1
         if self.counts[kind] <= MAX_SHOWN:
             self.examples.setdefault(kind, []).append(printable(key))
+
+    @property
+    def is_partial(self) -> bool:
+        return self.scope != Scope()
 
     @property
     def writes(self) -> int:
@@ -127,20 +121,27 @@ class Survey(Struct):
         override = f"restore protected keys, because --prefix selects them. {OLD_STATE}"
         rows: list[Row] = [(self.changes_protected, "override", "protected keys", override)]
         named = LOSSES | RECREATED if self.is_partial else LOSSES
-        for kind, (action, text) in named.items():
+        for kind, (action, template) in named.items():
+            text = partial(template.format, since=self._since())
             for name in self.examples.get(kind, ()):
-                rows.append((True, action, name, text.format(keys=f"the key {one_line(name)}")))
+                rows.append((True, action, name, text(keys=f"the key {one_line(name)}")))
             more = self.counts[kind] - MAX_SHOWN
             more_keys = count_of(more, "more key")
-            rows.append((more > 0, action, more_keys, text.format(keys=more_keys)))
+            rows.append((more > 0, action, more_keys, text(keys=more_keys)))
         if not self.is_partial and (back := self.counts["back"]):
-            action, text = RECREATED["back"]
-            rows.append((True, action, count_of(back), text.format(keys=count_of(back))))
+            action, template = RECREATED["back"]
+            keys = count_of(back)
+            rows.append((True, action, keys, template.format(keys=keys, since=self._since())))
         if leased := self.counts[LEASED]:
-            text = f"skip {count_of(leased)} with a lease (see --leased-keys)"
-            rows.append((True, "skip", count_of(leased, "leased key"), text))
+            skip = f"skip {count_of(leased)} with a lease (see --leased-keys)"
+            rows.append((True, "skip", count_of(leased, "leased key"), skip))
         rows += ((True, "keep", prefix, f"leave {keys} unchanged") for prefix, keys in self.kept())
         return Plan.of(*rows)
+
+    def _since(self) -> str:
+        if self.scope.before:
+            return f"in revision {self.scope.before} or later"
+        return "earlier" if self.scope.deleted else "after the snapshot"
 
 
 class Restored(Struct, frozen=True, kw_only=True):
@@ -156,21 +157,17 @@ class Restored(Struct, frozen=True, kw_only=True):
     """The interrupted restores that this restore has not settled."""
 
 
-def count_of(count: int, noun: str = "key") -> str:
-    return f"{count} {noun}{'' if count == 1 else 's'}"
-
-
 def plan(host: Host, request: Request) -> Plan:
     """Return the steps that `restore` would take. Raises Refused if `restore` would (R1)."""
     node = store.require(host)
-    with _opened(host, request) as (snapshot, declarations):
-        order = _order(host, node, request, declarations)
+    with _opened(host, node, request, saves=False) as source:
+        order = _order(host, node, request, source)
         if undo := restore_record.announce(host, order):
             host.console.say(
                 f"An earlier restore of this file was interrupted. The snapshot {undo} has the"
                 " data from before that restore."
             )
-        return _check(host, node, request, snapshot, declarations).plan()
+        return _check(host, node, request, source).plan()
 
 
 def restore(host: Host, request: Request, confirm: Callable[[Survey], bool]) -> Restored:
@@ -180,13 +177,13 @@ def restore(host: Host, request: Request, confirm: Callable[[Survey], bool]) -> 
     operator, and raises an error to cancel the restore.
     """
     node = store.require(host)
-    with _opened(host, request) as (snapshot, declarations):
-        earlier = restore_record.announce(host, _order(host, node, request, declarations))
+    with _opened(host, node, request, saves=True) as source:
+        earlier = restore_record.announce(host, _order(host, node, request, source))
         # etcd has just responded, so from here on the restore waits for it.
-        check = partial(_check, host, node, request, snapshot, declarations)
+        check = partial(_check, host, node, request, source)
         expected = _confirmed(partial(retried, host.clock, check), confirm)
         # A program may have declared a prefix while the operator read the question.
-        order = retried(host.clock, partial(_order, host, node, request, declarations))
+        order = retried(host.clock, partial(_order, host, node, request, source))
         begun = restore_record.unfinished(host, node.mesh)
         unfinished = tuple(one for one in begun if not order.settles(one))
         has_work = expected.writes > 0 or unfinished != begun
@@ -197,13 +194,13 @@ def restore(host: Host, request: Request, confirm: Callable[[Survey], bool]) -> 
         host.begin()
         host.files.make_dir(host.paths.snapshots)
         protected = snapshots.protected(host)
-        snapshots.protect(host, {*protected, request.file.name})
+        snapshots.protect(host, {*protected, source.file.name})
         # Keys that are created after this revision stay, because `current` may lack them (R3).
         revision = retried(host.clock, host.etcd_at(LOCALHOST).count_keys).revision
         # An interrupted restore needs a new snapshot too, because programs may have written since.
         current = snapshots.path(host, snapshots.take(host))
         undo = earlier or current
-        done = Survey(overrides=expected.overrides)
+        done = Survey(scope=request.scope, overrides=expected.overrides)
         if expected.writes:
             if not request.without_undo and (problem := _problem(host, current, undo)):
                 snapshots.protect(host, protected)
@@ -211,8 +208,8 @@ def restore(host: Host, request: Request, confirm: Callable[[Survey], bool]) -> 
             restore_record.begin(host, order, undo)
             host.console.say(f"The snapshot {undo} has the data from before the restore.")
             live = _live(host, request.scope, revision, retry_seconds=RETRY_SECONDS)
-            changes = _compare(request.scope, snapshot, live)
-            writer = Writer(host, snapshot, total_bytes=expected.size_bytes)
+            changes = _compare(request.scope, source.keys, live)
+            writer = Writer(host, source.keys, total_bytes=expected.size_bytes)
             writer.write(_batches(order, changes, done))
         if has_work:
             restore_record.complete(host, order, undo, current)
@@ -228,7 +225,7 @@ def restore(host: Host, request: Request, confirm: Callable[[Survey], bool]) -> 
     )
 
 
-def _order(host: Host, node: Node, request: Request, in_snapshot: Declared) -> Order:
+def _order(host: Host, node: Node, request: Request, source: Source) -> Order:
     """Combine the request with the declarations. The cluster's replace the snapshot's."""
     # This comes first, because it explains why etcd would reject the read.
     restore_checks.refuse_alarms(snapshots.etcd_status(host))
@@ -237,10 +234,10 @@ def _order(host: Host, node: Node, request: Request, in_snapshot: Declared) -> O
     in_cluster = read_all(etcd, host.clock, revision, prefix=DECLARATIONS, or_newer=True)
     return Order(
         mesh=node.mesh,
-        source=request.file.name,
+        source=source.file.name,
         scope=request.scope,
         leased_keys=request.leased_keys,
-        protection=Protection(in_snapshot | declared(in_cluster), request.scope.prefix),
+        protection=Protection(source.declarations | declared(in_cluster), request.scope.prefix),
     )
 
 
@@ -274,15 +271,11 @@ def _confirmed(check: Callable[[], Survey], confirm: Callable[[Survey], bool]) -
     return survey
 
 
-def _check(
-    host: Host, node: Node, request: Request, snapshot: SnapshotContent, declarations: Declared
-) -> Survey:
-    order = _order(host, node, request, declarations)
-    for old in snapshots.require_room(host, keep=request.file):
+def _check(host: Host, node: Node, request: Request, source: Source) -> Survey:
+    order, snapshot = _order(host, node, request, source), source.keys
+    for old in snapshots.require_room(host, keep=source.file):
         host.console.say(f"The disk is almost full, so the restore deletes the old snapshot {old}.")
-    survey = Survey(
-        is_partial=request.scope != Scope(), overrides=bool(order.protection.overridden)
-    )
+    survey = Survey(scope=request.scope, overrides=bool(order.protection.overridden))
     demand = restore_checks.Demand()
     etcd, scope = host.etcd_at(LOCALHOST), request.scope
     live = _live(host, scope, etcd.count_keys().revision)
@@ -294,6 +287,8 @@ def _check(
         survey.size_bytes += batch.size
     if survey.writes:
         restore_checks.require(host, node, demand)
+    elif scope.deleted and source.is_live and not survey.protected:
+        restore_history.require_no_older_deletion(host, node, scope)
     return survey
 
 
@@ -330,70 +325,10 @@ def _wanted(order: Order, changes: Iterator[Change], survey: Survey) -> Iterator
 
 
 @contextmanager
-def _opened(host: Host, request: Request) -> Iterator[tuple[SnapshotContent, Declared]]:
-    """Take the restore lock (R4), and open the snapshot. Yields the keys with the request's prefix,
-    and the snapshot's declarations of protected prefixes."""
-    file = request.file
-    with ExitStack() as stack:
-        lock = host.locks.hold(host.paths.restore_lock, what="restoring a snapshot")
-        stack.enter_context(lock)
-        host.console.waiting("Reading the snapshot")
-        with _decrypted(host, request) as plain:  # an open file stays readable after its removal
-            snapshot = stack.enter_context(host.open_snapshot(plain, file))
-        if not snapshot.verified and not request.without_checksum:
-            raise Refused(
-                "snapshot-unreadable",
-                f"{file} has no checksum, so keel cannot verify that the file is complete",
-                "if the file is the member/snap/db of a stopped etcd, add --without-checksum."
-                " Such a file may lack the last writes",
-            )
-        declarations = declared(snapshot.with_prefix(DECLARATIONS))
-        if prefix := request.scope.prefix:
-            snapshot.keep_only(prefix)
-            if not len(snapshot):
-                name = one_line(printable(prefix))
-                host.console.say(f"The snapshot has no key that begins with '{name}'.")
-        yield snapshot, declarations
-
-
-@contextmanager
-def _decrypted(host: Host, request: Request) -> Iterator[Path]:
-    """Yield the file itself, or a temporary decrypted copy if the file is encrypted. If this
-    process is killed, the next restore or snapshot removes that copy."""
-    file = request.file
-    directory = host.paths.opened_snapshot
-    if host.files.exists(directory):
-        # Taking a snapshot also removes this directory, so the removal needs the lock.
-        with snapshots.locked(host, snapshots.SAVE_SECONDS):
-            host.files.remove(directory)
-    if not _is_encrypted(host, file):
-        yield file
-        return
-    if request.key is None:
-        raise Refused(
-            "snapshot-unreadable",
-            f"{file} is encrypted",
-            f"add --key FILE with {encryption.which_key(host, file)}",
-        )
-    with snapshots.locked(host, snapshots.SAVE_SECONDS):
-        try:
-            host.files.make_dir(directory)
-            needed = host.snapshots.size(file.resolve()) + retention.ETCD_BYTES
-            if (free := host.machine.free_bytes(directory)) < needed:
-                raise Refused(
-                    "snapshot-no-room",
-                    f"decrypting {file} needs {needed >> 20} MB of disk space, including a reserve"
-                    f" for etcd. Only {free >> 20} MB are free",
-                    f"free some space (see `df -h {host.paths.snapshots}`), then retry",
-                )
-            encryption.decrypt(host, file, request.key, directory / "snapshot.db")
-            yield directory / "snapshot.db"
-        finally:
-            host.files.remove(directory)
-
-
-def _is_encrypted(host: Host, file: Path) -> bool:
-    try:
-        return os.path.isfile(file) and encryption.is_encrypted(host, file)  # a pipe would block
-    except DiskTrouble:
-        return False  # Host.open_snapshot reports why the file cannot be read
+def _opened(host: Host, node: Node, request: Request, *, saves: bool) -> Iterator[Source]:
+    """Take the restore lock (R4), and open the snapshot."""
+    with (
+        host.locks.hold(host.paths.restore_lock, what="restoring a snapshot"),
+        restore_source.opened(host, node, request, saves=saves) as source,
+    ):
+        yield source

@@ -28,7 +28,7 @@ from keel.mesh.etcd.backup import snapshots
 from keel.mesh.etcd.backup.restore_protection import Protection
 from keel.ports import Host
 from keel.results.errors import Refused, StateCorrupt
-from keel.values.record_types import StateRecord
+from keel.values.record_types import StateRecord, replace
 from keel.values.types import MeshId
 
 TIME_IN_NAME = re.compile(r"\d{8}T\d{6}Z")
@@ -40,6 +40,14 @@ class Scope(StateRecord, frozen=True, kw_only=True):
     prefix: bytes = b""
     only_missing: bool = False
     """Only the keys that the cluster lacks."""
+    deleted: bool = False
+    """Also the keys that only the snapshot's history has. This implies `only_missing`."""
+    before: int = 0
+    """The keys as they were before this revision of the snapshot's history."""
+
+    @property
+    def uses_history(self) -> bool:
+        return self.deleted or self.before > 0
 
 
 class Begun(StateRecord, frozen=True, kw_only=True):
@@ -82,7 +90,8 @@ class Order(Struct, frozen=True, kw_only=True):
         if begun.leased_keys and not self.leased_keys:
             return False
         if self.scope.only_missing:
-            return begun.scope.only_missing and self.source == begun.source
+            same_keys = replace(self.scope, prefix=prefix) == begun.scope
+            return same_keys and self.source == begun.source
         # A later snapshot has the half restored data itself, and so may a file of unknown age.
         taken = TIME_IN_NAME.search(self.source)
         is_from_before = taken is not None and taken[0] + snapshots.DATA <= begun.undo
@@ -158,7 +167,7 @@ def how_to_settle(host: Host, mesh: MeshId) -> str:
     options = _options(begun.scope, leased_keys=begun.leased_keys)
     repeat = f"`keel mesh etcd restore FILE{options}`, where FILE is the path of {begun.source}"
     if host.files.exists(source):
-        repeat = f"`keel mesh etcd restore {shell_word(bytes(source))}{options}`"
+        repeat = f"`{command_for(source, begun.scope, leased_keys=begun.leased_keys)}`"
     sentences = [f"if the restore is still running, wait. To finish the restore, run {repeat}"]
     if host.files.exists(undo):
         command = undo_command(undo, begun.scope, leased_keys=begun.leased_keys)
@@ -183,13 +192,19 @@ def _started(begun: Begun) -> str:
 
 def undo_command(undo: Path, scope: Scope, *, leased_keys: bool) -> str:
     """The command never has --only-missing, because it must delete the recreated keys."""
-    options = _options(Scope(prefix=scope.prefix), leased_keys=leased_keys)
-    return f"keel mesh etcd restore {undo}{options}"
+    return command_for(undo, Scope(prefix=scope.prefix), leased_keys=leased_keys)
+
+
+def command_for(file: Path | None, scope: Scope, *, leased_keys: bool = False) -> str:
+    source = f" {shell_word(bytes(file))}" if file else ""
+    return f"keel mesh etcd restore{source}{_options(scope, leased_keys=leased_keys)}"
 
 
 def _options(scope: Scope, *, leased_keys: bool) -> str:
     options = f" --prefix={shell_word(scope.prefix)}" if scope.prefix else ""
-    options += " --only-missing" if scope.only_missing else ""
+    options += f" --before {scope.before}" if scope.before else ""
+    if scope.only_missing:
+        options += " --deleted" if scope.deleted else " --only-missing"
     return options + (" --leased-keys" if leased_keys else "")
 
 

@@ -132,9 +132,7 @@ def take(
             host.files.remove(host.paths.salvaged_data)
             host.files.remove(host.paths.opened_snapshot)
         status = etcd_status(host)
-        if status.member_id in local_status.corrupt_ids(host, status):
-            remedy = "run `keel mesh etcd backup now` on a member whose data is not corrupt"
-            raise Refused("snapshot-corrupt", "etcd's data on this member is corrupt", remedy)
+        refuse_corrupt(host, status, "`keel mesh etcd backup now`")
         old = _deletable(host, status)
         size = status.db_size_bytes
         for_space = retention.make_room(old, size, _free_bytes(host))
@@ -154,6 +152,12 @@ def take(
         deletable = _deletable(host, status)  # the new snapshot may be unreadable (S6)
         _delete(host, [snapshot for snapshot in over_limit if snapshot in deletable])
         return taken
+
+
+def refuse_corrupt(host: Host, status: EtcdStatus, command: str) -> None:
+    if status.member_id in local_status.corrupt_ids(host, status):
+        remedy = f"run {command} on a member whose data is not corrupt"
+        raise Refused("snapshot-corrupt", "etcd's data on this member is corrupt", remedy)
 
 
 def take_back(host: Host, taken: datetime) -> None:
@@ -187,22 +191,43 @@ def _free_bytes(host: Host) -> int:
 
 
 def _save(host: Host, status: EtcdStatus, deadline: Deadline) -> datetime:
-    etcd = host.etcd_at(LOCALHOST)
-    local = not status.leader
-    # With a leader this read is linearizable, so the snapshot has every acknowledged write.
-    before = etcd.count_keys(local=local)
     taken = _unused_time(host)
-    partial = path(host, taken, PARTIAL)
+    seconds = deadline.remaining(host.clock)
+    revision = download(host, status, path(host, taken, PARTIAL), timeout_seconds=seconds)
+    _complete(host, status, taken, revision, deadline)
+    return taken
+
+
+def download(host: Host, status: EtcdStatus, file: Path, *, timeout_seconds: float) -> int:
+    """Copy the local etcd's database to `file`. Returns a revision that the copy includes."""
+    # With a leader this read is linearizable, so the snapshot has every acknowledged write.
+    before = host.etcd_at(LOCALHOST).count_keys(local=not status.leader)
     host.console.waiting(f"Taking a snapshot of etcd ({status.db_size_bytes / 2**20:.2f} MB)")
     environment = local_status.etcdctl_environment(host)
     names = ("ENDPOINTS", "CACERT", "CERT", "KEY")
     options = [f"--{name.lower()}={environment[f'ETCDCTL_{name}']}" for name in names]
-    argv = ("etcdctl", *options, "snapshot", "save", str(partial))
-    run_writer(host, argv, partial, timeout_seconds=deadline.remaining(host.clock))
+    argv = ("etcdctl", *options, "snapshot", "save", str(file))
+    run_writer(host, argv, file, timeout_seconds=timeout_seconds)
+    return before.revision
+
+
+def add(host: Host, file: Path, revision: int) -> datetime:
+    """Turn a new `download` into a snapshot. The caller must hold the lock."""
+    taken = _unused_time(host)
+    host.files.rename(file, path(host, taken, PARTIAL))
+    _complete(host, etcd_status(host), taken, revision, Deadline.after(host.clock, SAVE_SECONDS))
+    return taken
+
+
+def _complete(
+    host: Host, status: EtcdStatus, taken: datetime, included: int, deadline: Deadline
+) -> None:
+    """Verify the partial file, and give it its note and its final name."""
+    etcd, local, partial = host.etcd_at(LOCALHOST), not status.leader, path(host, taken, PARTIAL)
     if not host.snapshots.sync_and_verify(partial):
         raise _damaged(partial, "the checksum does not match the content")
     revision, _ = inspect(host, partial, timeout_seconds=deadline.remaining(host.clock))
-    revision = max(revision, before.revision)
+    revision = max(revision, included)
     note = SnapshotNote(
         cluster_id=EtcdClusterId(status.cluster_id),
         revision=revision,
@@ -213,7 +238,6 @@ def _save(host: Host, status: EtcdStatus, deadline: Deadline) -> datetime:
         problem=_read_through(host, taken, deadline),
     )
     _commit(host, taken, note)
-    return taken
 
 
 def run_writer(host: Host, argv: Sequence[str], target: Path, *, timeout_seconds: float) -> None:

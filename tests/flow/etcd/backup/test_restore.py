@@ -10,6 +10,7 @@ import pytest
 from keel.cli.etcd import restore as cli_restore
 from keel.mesh.etcd.backup import restore, retention, snapshots
 from keel.ports.etcd import KeyValue
+from keel.ports.snapshots import Selection
 from keel.results.errors import EtcdError, LockHeld, Refused
 from keel.spec.model import Backup
 from tests.cli.typed import Typed, streams
@@ -224,7 +225,7 @@ def test_after_an_interruption_the_first_snapshot_still_undoes_the_restore(world
     result = restored(host, file)
     assert (result.undo, cluster(world).data) == (named, held)
     snapshots.take(host, Backup(keep=1))
-    with host.open_snapshot(result.interrupted, result.interrupted) as keys:
+    with host.open_snapshot(result.interrupted, result.interrupted, Selection()) as keys:
         assert b"days later" in {found.key for found in keys}
     assert restored(host, named).undo != named
     assert cluster(world).data == before

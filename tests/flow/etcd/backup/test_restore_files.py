@@ -8,6 +8,7 @@ import struct
 import pytest
 
 from keel.mesh.etcd.backup import encryption, retention
+from keel.ports.snapshots import Selection
 from keel.results.errors import Refused
 from tests.earlier_release import make_sealing_key
 from tests.fakes import boltdb
@@ -130,13 +131,13 @@ def test_damage_to_a_bare_database_raises_no_error_other_than_a_refusal(world, t
     raw = boltdb.database({b"a": b"1", b"b": b"2"}, {b"b": -5}, {-5: 20})
     file, host, refused = tmp_path / "db", world.host("a"), 0
     file.write_bytes(raw)
-    with host.open_snapshot(file, file) as keys:
+    with host.open_snapshot(file, file, Selection()) as keys:
         assert ([found.lease for found in keys], keys.lease_seconds(-5)) == ([0, -5], 20)
     for at in (page + byte for page in range(0, len(raw), boltdb.PAGE) for byte in range(120)):
         for byte in (b"\x01", b"\xff"):
             file.write_bytes(raw[:at] + byte + raw[at + 1 :])
             try:
-                with host.open_snapshot(file, file) as keys:
+                with host.open_snapshot(file, file, Selection()) as keys:
                     list(keys)
             except Refused:
                 refused += 1
@@ -160,5 +161,5 @@ def test_a_gzipped_encrypted_copy_is_refused_with_a_hint(world, tmp_path):
 def test_the_empty_record_of_a_reset_is_not_a_key(world, tmp_path, data):
     file = tmp_path / "db"
     file.write_bytes(boltdb.database(data, {}, {}, bumped=True))
-    with world.host("a").open_snapshot(file, file) as keys:
+    with world.host("a").open_snapshot(file, file, Selection()) as keys:
         assert {key.key: key.value for key in keys} == data

@@ -10,6 +10,7 @@ from keel.mesh.etcd.cluster import divergence
 from keel.mesh.etcd.local import database_link, leader_watch, work
 from keel.mesh.etcd_errors import GrpcCode
 from keel.places.unit_names import ETCD_UNIT, TEND_UNIT
+from keel.ports.snapshots import Selection
 from keel.results.errors import DeadlinePassed, EtcdError, Exit
 from keel.values.record_types import replace
 from keel.values.types import LOCALHOST
@@ -43,7 +44,7 @@ def world(tmp_path):
 
 def saved_keys(world):
     file = saved(world)
-    with world.host("a").open_snapshot(file, file) as keys:
+    with world.host("a").open_snapshot(file, file, Selection()) as keys:
         return {one.key: one.value for one in keys}
 
 

@@ -17,6 +17,7 @@ from keel.mesh.membership import dsse
 from keel.mesh.membership.records import RESET as RESET_RECORD, ResetRecord
 from keel.mesh.node import catch_up, store
 from keel.ports import Completed
+from keel.ports.snapshots import Selection
 from keel.results.errors import (
     DeadlinePassed,
     DiskTrouble,
@@ -220,7 +221,7 @@ def test_without_the_signer_the_data_can_only_be_saved_as_a_snapshot(world):
         "  - save this member's data as a snapshot",
     ]
     saved = cli_reset.reset.run(node.host, only_snapshot=True, dry_run=False)
-    with node.host.open_snapshot(Path(saved.text), Path(saved.text)) as keys:
+    with node.host.open_snapshot(Path(saved.text), Path(saved.text), Selection()) as keys:
         assert len(keys) == len(held) == 1
     assert waits_for_a_member(world, "b")
     newest = snapshots.stored(node.host)[0]

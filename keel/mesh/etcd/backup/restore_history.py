@@ -1,0 +1,119 @@
+"""Says what etcd's history offers to a restore, and where to turn if the history is too short."""
+
+from collections import Counter
+from collections.abc import Iterator
+from itertools import groupby, islice
+from pathlib import Path
+
+from keel.formats import codec
+from keel.mesh.etcd.backup import snapshot_search
+from keel.mesh.etcd.backup.compare import count_of, one_line, printable
+from keel.mesh.etcd.backup.restore_record import Scope, command_for
+from keel.mesh.etcd.backup.snapshot_search import Found, Result, Search
+from keel.mesh.membership.members import join_names
+from keel.mesh.node.store import Node
+from keel.ports import Host
+from keel.ports.snapshots import SnapshotContent
+from keel.results.errors import Refused
+from keel.results.remedy import Place, Remedy, run
+from keel.values.record_types import replace
+
+WRITES_SHOWN = 20
+
+
+def is_enough(scope: Scope, keys: SnapshotContent) -> bool:
+    """Whether the scope selects a part of the history, and the snapshot has that part."""
+    return scope.deleted or keys.compacted < scope.before <= keys.revision + 1
+
+
+def require_choice(host: Host, scope: Scope, keys: SnapshotContent) -> None:
+    """Without a file, the operator must say what to undo. Show the writes to choose from."""
+    if scope.uses_history:
+        return
+    if writes := list(islice(_writes(keys, scope.prefix), WRITES_SHOWN)):
+        host.console.say("\n".join((f"The last writes{_within(scope)}:", *reversed(writes))))
+    deleted = Scope(prefix=scope.prefix, only_missing=True, deleted=True)
+    raise Refused(
+        "restore-nothing-chosen",
+        "the command names no snapshot, and no write to undo",
+        f"to recreate the keys that were deleted recently, run `{command_for(None, deleted)}`."
+        " To undo a write and all later ones instead, run"
+        f" `{command_for(None, scope)} --before REVISION`",
+    )
+
+
+def _writes(keys: SnapshotContent, prefix: bytes) -> Iterator[str]:
+    """Yield one line for each revision, the newest first."""
+    for revision, group in groupby(keys.writes(prefix), key=lambda write: write.revision):
+        counts: Counter[bool] = Counter()
+        first = {}
+        for write in group:
+            counts[write.is_deletion] += 1
+            first[write.is_deletion] = write.key
+        parts = (
+            f"{'deleted' if is_deletion else 'wrote'} {one_line(printable(first[is_deletion]))}"
+            + (f" and {count_of(count - 1, 'more key')}" if count > 1 else "")
+            for is_deletion, count in counts.items()
+        )
+        yield f"  revision {revision}: {', '.join(parts)}"
+
+
+def _within(scope: Scope) -> str:
+    return f" with the prefix {one_line(printable(scope.prefix))}" if scope.prefix else ""
+
+
+def require_revision(
+    host: Host, node: Node, scope: Scope, keys: SnapshotContent, file: Path | None
+) -> None:
+    """Raise Refused unless the history has the keys as they were before `scope.before`."""
+    if not scope.before or is_enough(scope, keys):
+        return
+    history = f"the history in {file}" if file else "etcd's history"
+    if scope.before > keys.revision:
+        listing = command_for(None, Scope(prefix=scope.prefix))
+        raise Refused(
+            "restore-no-such-revision",
+            f"{history} ends at revision {keys.revision}, so it lacks revision {scope.before}",
+            run(listing, "to list the last writes with their revisions"),
+        )
+    result = snapshot_search.everywhere(host, node, Search(before=scope.before))
+    text = f"{history} reaches back only to revision {keys.compacted + 1}"
+    raise _use_snapshot(node, text, scope, result)
+
+
+def require_no_older_deletion(host: Host, node: Node, scope: Scope) -> None:
+    """etcd's history has nothing to recreate. Raise Refused if a snapshot may have something."""
+    result = snapshot_search.everywhere(host, node, Search(prefix=scope.prefix))
+    if result.best or result.unsearched:
+        text = f"etcd's history of the last hour has no deleted key{_within(scope)} to recreate"
+        raise _use_snapshot(node, text, scope, result)
+
+
+def _use_snapshot(node: Node, text: str, scope: Scope, result: Result) -> Refused:
+    steps = []
+    if result.best:
+        name, file, found = result.best
+        text += f". {name} has {_described(found, scope)}"
+        # The state of an older snapshot is the nearest that remains.
+        usable = replace(scope, before=0) if found.revision + 1 < scope.before else scope
+        steps.append(run(command_for(file, usable), on=Place.HERE if name == node.name else name))
+    elif not result.unsearched:
+        text += ", and no member has a snapshot of that time"
+        older = replace(scope, before=0)
+        steps.append(run(command_for(Path("COPY"), older) + " --key FILE", "with an older copy"))
+    if result.unsearched:
+        text += f". keel could not search all snapshots of {join_names(result.unsearched)}"
+        steps += (
+            run("keel mesh etcd backup list", "to list its snapshots", on=name)
+            for name in result.unsearched
+        )
+    return Refused("restore-history-gone", text, Remedy.of(*steps))
+
+
+def _described(found: Found, scope: Scope) -> str:
+    snapshot = f"a snapshot of {codec.format_time(found.taken)}"
+    if scope.deleted:
+        return f"{snapshot} with {count_of(found.missing, 'such key')}"
+    if found.revision + 1 < scope.before:
+        return f"{snapshot}, which lacks the writes after revision {found.revision}"
+    return f"{snapshot} with that part of the history"

@@ -1,0 +1,158 @@
+"""Opens the data that a restore writes: a snapshot file, or a new copy of the running etcd.
+
+Every snapshot has etcd's history since its last compaction. So the history of the running etcd is
+read from a snapshot too, which no compaction can shorten during the restore.
+
+Invariants:
+* A restore from the running etcd's history saves that snapshot before the checks, whose hints
+  may lead to a compaction. It deletes no other snapshot for that, and a dry run saves nothing.
+* The same command continues an interrupted restore from the snapshot that it began with.
+* A revision outside the history is refused, because the keys of that time would be incomplete.
+"""
+
+import os
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+from msgspec import Struct, field
+
+from keel.mesh.etcd.backup import encryption, restore_history, restore_record, retention, snapshots
+from keel.mesh.etcd.backup.compare import one_line, printable
+from keel.mesh.etcd.backup.restore_protection import DECLARATIONS, Declared, declared
+from keel.mesh.etcd.backup.restore_record import Scope
+from keel.mesh.node.store import Node
+from keel.ports import Host
+from keel.ports.snapshots import Selection, SnapshotContent
+from keel.results.errors import DiskTrouble, Refused
+
+
+class Request(Struct, frozen=True, kw_only=True):
+    file: Path | None = None
+    """None stands for the running etcd."""
+    key: Path | None = None
+    """The private key for an encrypted copy."""
+    without_checksum: bool = False
+    leased_keys: bool = False
+    without_undo: bool = False
+    scope: Scope = field(default_factory=Scope)
+
+
+class Source(Struct, frozen=True, kw_only=True):
+    file: Path
+    keys: SnapshotContent
+    """Only the keys with the request's prefix."""
+    declarations: Declared
+    """The protected prefixes that the snapshot declares."""
+    is_live: bool
+    """The snapshot was just taken from the running etcd."""
+
+
+@contextmanager
+def opened(host: Host, node: Node, request: Request, *, saves: bool) -> Iterator[Source]:
+    """The caller must hold the restore lock. Without `saves`, no file remains."""
+    scope = request.scope
+    selection = Selection(
+        prefixes=(scope.prefix, DECLARATIONS), before=scope.before, with_deleted=scope.deleted
+    )
+    _remove_leftover(host)
+    given = request.file or _interrupted(host, node, scope)
+    with ExitStack() as stack:  # An open file stays readable after its removal.
+        if file := given:
+            host.console.waiting("Reading the snapshot")
+            with _decrypted(host, file, request.key) as plain:
+                keys = stack.enter_context(host.open_snapshot(plain, file, selection))
+            _require_checksum(request, file, keys)
+        else:
+            with _copy_of_etcd(host) as file:
+                keys = stack.enter_context(host.open_snapshot(file, file, selection))
+                if saves and restore_history.is_enough(scope, keys):
+                    file = snapshots.path(host, snapshots.add(host, file, keys.revision))
+                    host.console.say(f"Saved etcd's history in the snapshot {file}.")
+            restore_history.require_choice(host, scope, keys)
+        restore_history.require_revision(host, node, scope, keys, given)
+        declarations = declared(keys.with_prefix(DECLARATIONS))
+        keys.keep_only(scope.prefix)
+        if request.file and scope.prefix and not len(keys):
+            name = one_line(printable(scope.prefix))
+            host.console.say(f"The snapshot has no key that begins with '{name}'.")
+        yield Source(file=file, keys=keys, declarations=declarations, is_live=given is None)
+
+
+def _interrupted(host: Host, node: Node, scope: Scope) -> Path | None:
+    """Return the snapshot of an interrupted restore from the same history."""
+    for begun in restore_record.unfinished(host, node.mesh):
+        file = host.paths.snapshots / begun.source
+        if scope.uses_history and begun.scope == scope and host.files.exists(file):
+            return file
+    return None
+
+
+def _require_checksum(request: Request, file: Path, keys: SnapshotContent) -> None:
+    if not keys.verified and not request.without_checksum:
+        raise Refused(
+            "snapshot-unreadable",
+            f"{file} has no checksum, so keel cannot verify that the file is complete",
+            "if the file is the member/snap/db of a stopped etcd, add --without-checksum."
+            " Such a file may lack the last writes",
+        )
+
+
+@contextmanager
+def _copy_of_etcd(host: Host) -> Iterator[Path]:
+    status = snapshots.etcd_status(host)
+    snapshots.refuse_corrupt(host, status, "this command")
+    with _temporary(host, status.db_size_bytes, "reading etcd's history") as file:
+        snapshots.download(host, status, file, timeout_seconds=snapshots.SAVE_SECONDS)
+        yield file
+
+
+@contextmanager
+def _decrypted(host: Host, file: Path, key: Path | None) -> Iterator[Path]:
+    """Yield the file itself, or a temporary decrypted copy if the file is encrypted."""
+    if not _is_encrypted(host, file):
+        yield file
+        return
+    if key is None:
+        raise Refused(
+            "snapshot-unreadable",
+            f"{file} is encrypted",
+            f"add --key FILE with {encryption.which_key(host, file)}",
+        )
+    with _temporary(host, host.snapshots.size(file.resolve()), f"decrypting {file}") as plain:
+        encryption.decrypt(host, file, key, plain)
+        yield plain
+
+
+def _is_encrypted(host: Host, file: Path) -> bool:
+    try:
+        return os.path.isfile(file) and encryption.is_encrypted(host, file)  # a pipe would block
+    except DiskTrouble:
+        return False  # Host.open_snapshot reports why the file cannot be read
+
+
+@contextmanager
+def _temporary(host: Host, size_bytes: int, purpose: str) -> Iterator[Path]:
+    """Yield a name for a new file. After a kill, the next restore or snapshot removes that file."""
+    directory = host.paths.opened_snapshot
+    with snapshots.locked(host, snapshots.SAVE_SECONDS):
+        try:
+            host.files.make_dir(directory)
+            needed = size_bytes + retention.ETCD_BYTES
+            if (free := host.machine.free_bytes(directory)) < needed:
+                raise Refused(
+                    "snapshot-no-room",
+                    f"{purpose} needs {needed >> 20} MB of disk space, including a reserve"
+                    f" for etcd. Only {free >> 20} MB are free",
+                    f"free some space (see `df -h {host.paths.snapshots}`), then retry",
+                )
+            yield directory / "snapshot.db"
+        finally:
+            host.files.remove(directory)
+
+
+def _remove_leftover(host: Host) -> None:
+    if host.files.exists(host.paths.opened_snapshot):
+        # Taking a snapshot also removes this directory, so the removal needs the lock.
+        with snapshots.locked(host, snapshots.SAVE_SECONDS):
+            host.files.remove(host.paths.opened_snapshot)

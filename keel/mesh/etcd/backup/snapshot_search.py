@@ -1,0 +1,113 @@
+"""Finds the snapshot, on any member, that best replaces etcd's lost history.
+
+Each member reads its own snapshots, the newest first, and reports the first one that helps.
+
+Invariants:
+* A member that has not read every snapshot up to that one says so. No answer is not "none".
+* The channel does this work, so its memory and its time are bounded.
+"""
+
+from datetime import datetime
+from pathlib import Path
+
+from msgspec import Struct
+
+from keel.mesh.channel import rpc
+from keel.mesh.channel.handler_types import Request
+from keel.mesh.etcd.backup import snapshots
+from keel.mesh.etcd.backup.compare import differences
+from keel.mesh.etcd.backup.key_reader import read_all
+from keel.mesh.etcd.ca.health_probe import capable_others
+from keel.mesh.membership.records import SNAPSHOT_SEARCH
+from keel.mesh.node.store import Node
+from keel.ports import Deadline, Host
+from keel.ports.snapshots import Selection
+from keel.results.errors import KeelError
+from keel.values.types import LOCALHOST
+
+SEARCH_SECONDS = 30.0
+"""After this time, a member opens no further snapshot."""
+MAX_NAMES_BYTES = 48 << 20
+
+
+class Search(Struct, frozen=True, kw_only=True):
+    """With `before`, asks for the keys from before that revision. Otherwise it asks for keys with
+    `prefix` that the cluster lacks."""
+
+    prefix: bytes = b""
+    before: int = 0
+
+
+class Found(Struct, frozen=True, kw_only=True):
+    taken: datetime
+    revision: int
+    missing: int = 0
+    """The number of keys without a lease that the snapshot has, and the cluster lacks."""
+
+
+class Answer(Struct, frozen=True, kw_only=True):
+    found: Found | None = None
+    is_complete: bool = True
+
+
+class Result(Struct, frozen=True, kw_only=True):
+    best: tuple[str, Path, Found] | None
+    """The member's name, and the snapshot's path on that member."""
+    unsearched: tuple[str, ...]
+
+
+def everywhere(host: Host, node: Node, search: Search) -> Result:
+    """The best snapshot is the one with the highest revision, because clocks may differ."""
+    host.console.waiting("Searching the members' snapshots")
+    answers = {node.name: _search_here(host, search)}
+    others = capable_others(node)
+    replies = rpc.poll(
+        host, node, others, search, SNAPSHOT_SEARCH, Answer, timeout_seconds=2 * SEARCH_SECONDS
+    )
+    answers |= {one.display: replies.get(one, Answer(is_complete=False)) for one in others}
+    candidates = [
+        (name, snapshots.path(host, answer.found.taken), answer.found)
+        for name, answer in answers.items()
+        if answer.found
+    ]
+    return Result(
+        best=max(candidates, key=lambda candidate: candidate[2].revision, default=None),
+        unsearched=tuple(name for name, answer in answers.items() if not answer.is_complete),
+    )
+
+
+def answer(request: Request) -> Answer:
+    return _search_here(request.host, request.body)
+
+
+def _search_here(host: Host, search: Search) -> Answer:
+    deadline = Deadline.after(host.clock, SEARCH_SECONDS)
+    is_complete = True
+    for snapshot in snapshots.stored(host):
+        if deadline.passed(host.clock):
+            return Answer(is_complete=False)
+        try:
+            if found := _examine(host, snapshot.taken, search):
+                return Answer(found=found, is_complete=is_complete)
+        except KeelError:
+            is_complete = False
+    return Answer(is_complete=is_complete)
+
+
+def _examine(host: Host, taken: datetime, search: Search) -> Found | None:
+    file = snapshots.path(host, taken)
+    selection = Selection(
+        prefixes=() if search.before else (search.prefix,),
+        with_deleted=True,
+        max_bytes=MAX_NAMES_BYTES,
+    )
+    with host.open_snapshot(file, file, selection) as keys:
+        if search.before:
+            is_early = keys.compacted < search.before
+            return Found(taken=taken, revision=keys.revision) if is_early else None
+        etcd = host.etcd_at(LOCALHOST)
+        live = read_all(
+            etcd, host.clock, etcd.count_keys().revision, prefix=search.prefix, or_newer=True
+        )
+        missing = sum(one.now is None and not one.leased for one in differences(keys, live))
+        return Found(taken=taken, revision=keys.revision, missing=missing) if missing else None
