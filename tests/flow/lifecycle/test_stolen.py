@@ -236,8 +236,9 @@ def test_it_needs_the_key_and_the_name_of_another_member(world):
 
 def test_a_mesh_without_a_key_adds_one_first(keyless):
     adding, removal = refused(keyless, "b", "mesh remove c --stolen", "stolen-needs-key")["next"]
-    succeed(keyless, adding["on"], adding["command"])
-    assert succeed(keyless, "b", removal["command"])["mesh_wide"]
+    file = str(keyless.net.nodes[adding["on"]].root / "recovery.key")
+    succeed(keyless, adding["on"], adding["command"].replace("FILE", file))
+    assert succeed(keyless, "b", removal["command"].replace("FILE", file))["mesh_wide"]
 
 
 @pytest.mark.parametrize("case", ["trusted", "lost", "stolen"])

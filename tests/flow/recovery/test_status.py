@@ -149,7 +149,7 @@ def test_a_removed_node_warns_of_no_duty(plain):
 
 
 def test_a_mesh_without_members_has_no_senior_member(fresh):
-    fresh.mesh("a", mode="cloud")
+    fresh.mesh("a", mode="cloud", has_key=False)
     keep(fresh, "a", [own_removal(fresh, "a")])
     assert recovery(fresh, "a")["remedy"] == "create a new mesh"
     assert signer_escrow.wanted(State(fresh.host("a"))) == []

@@ -54,7 +54,7 @@ def test_a_reservation_keeps_other_nodes_out_for_ten_minutes(world):
 def test_a_founder_that_is_reserved_for_another_node_makes_no_root(fresh):
     founder = fresh.node("a")
     founder.effects.crash_on = lambda effect: "roots" in effect
-    assert founder.dies(lambda: fresh.create("a"))
+    assert founder.dies(lambda: fresh.create("a", has_key=False))
     founder.new_life()
     fresh.admit("b")
     fresh.trust("a", "b")
@@ -63,7 +63,7 @@ def test_a_founder_that_is_reserved_for_another_node_makes_no_root(fresh):
     assert etcd.after_create(host, fresh.spec("a"), fresh.loaded("a")) == ()
     assert State(host).authority is None
     reservation_file.release(host, fresh.loaded("b").key)
-    fresh.create("a")
+    fresh.create("a", has_key=False)
     assert State(host).authority is not None
 
 

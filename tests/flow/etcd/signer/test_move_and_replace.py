@@ -600,7 +600,9 @@ def advised(world, name):
 
 
 @pytest.mark.simulated_hours
-def test_a_takeover_with_an_export_calls_for_a_new_root_on_every_member(world):
+def test_a_takeover_with_an_export_calls_for_a_new_root_on_every_member(tmp_path):
+    """With a recovery key, the signer's copy would show that the export is complete."""
+    world = three_voters(tmp_path, has_key=False)
     file = export(world)
     gone(world)
     replace(world, "b", file)
