@@ -216,12 +216,16 @@ class TellAnswer(Struct, frozen=True, kw_only=True):
         intermediate: The member's intermediate certificate, in DER.
         record: The member's signed cluster record.
         formed: Whether the cluster of that record has had a leader.
+        signing: The signing record that the member follows, if its author was removed.
     """
+
+    NEW_FIELDS = ("signing",)
 
     crl: bytes | None = None
     intermediate: bytes | None = None
     record: bytes | None = None
     formed: bool = False
+    signing: bytes | None = None
 
 
 class RestartAnswer(Struct, frozen=True, kw_only=True):

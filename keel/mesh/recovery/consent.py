@@ -6,8 +6,8 @@ Invariants:
   when two commands run at once, the first member that both ask lets exactly one continue.
 * (N2) A consent ends when its command releases it, when its node is removed or declared dead, after
   CONSENT_SECONDS, or with a reboot. It can therefore never block a mesh permanently.
-* A command that is refused also releases the consents to an earlier, interrupted run. Its hint may
-  name another member, on which those consents would otherwise block the command.
+* A command that fails releases the consents, also those to an earlier, interrupted run. Its hint
+  may name another member, on which those consents would otherwise block the command.
 """
 
 from collections.abc import Iterable, Sequence
@@ -79,9 +79,9 @@ def answer(request: Request) -> Agreed:
 
 def check(host: Host, node: Node, sender: SigningKey, asked: AskReplacement) -> None:
     """Refuse if another member is replacing members, or has replaced these."""
-    given = store.load_optional(host, Consent, host.paths.replace_consent)
-    if given is not None and given.to != sender and _is_binding(host, node, given, asked):
-        name = node.name_of(given.to)
+    other = in_force(host, node)
+    if other is not None and other != sender and other not in asked.dead:
+        name = node.name_of(other)
         raise Refused(
             rule_names.REPLACE_BUSY,
             f"`keel mesh replace` has been started on {name}, and blocks other members for up to"
@@ -177,7 +177,9 @@ def _release(host: Host, sender: SigningKey) -> None:
             host.files.remove(host.paths.replace_consent)
 
 
-def _is_binding(host: Host, node: Node, given: Consent, asked: AskReplacement) -> bool:
-    """Whether the consent still holds: it is recent, and its node is neither removed nor dead."""
-    is_gone = given.to in asked.dead or node.view.by_key(given.to) is None
-    return not is_gone and host.clock.monotonic() - given.since < CONSENT_SECONDS
+def in_force(host: Host, node: Node) -> SigningKey | None:
+    """Return the member that has this node's consent, unless that has expired (N2)."""
+    given = store.load_optional(host, Consent, host.paths.replace_consent)
+    if given is None or node.view.by_key(given.to) is None:
+        return None
+    return given.to if host.clock.monotonic() - given.since < CONSENT_SECONDS else None

@@ -94,7 +94,7 @@ def replace(
         try:
             found = _agree(host, spec, order, _once(confirm), found)
             result = _carry_out(host, spec, order, found)
-        except Refused:
+        except KeelError:
             _release_earlier_run(host, found.node)
             raise
         consent.release(host, found.node, found.survivors)

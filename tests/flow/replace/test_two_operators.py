@@ -117,6 +117,20 @@ def test_an_interrupted_command_keeps_the_consent_until_that_expires(world):
     assert list(tokens(replace(world, "c", "a"))) == ["a"]
 
 
+def test_the_status_sends_the_operator_to_the_interrupted_command(world):
+    interrupt_after_consent(world, "b")
+
+    def place():
+        document(world, "c", "mesh status")
+        world.net.clock.sleep(60)
+        warnings = document(world, "c", "mesh status")[1]["warnings"]
+        return next(one["next"][-1]["on"] for one in warnings if one["next"])
+
+    assert place() == "b"
+    world.net.clock.sleep(CONSENT_SECONDS)
+    assert place() == "this node"
+
+
 def test_the_consent_to_a_member_that_has_died_does_not_count(world):
     interrupt_after_consent(world, "b")
     die(world, "b")

@@ -33,7 +33,7 @@ from keel.mesh.etcd_errors import GrpcCode
 from keel.mesh.etcdmsg import ClusterRecord, Tell, TellAnswer, save_received, verify_grants
 from keel.mesh.etcdpki import certs, chain, crls
 from keel.mesh.etcdpki.ledger import Event, line_of
-from keel.mesh.etcdstate import Restored, Stage, files, lost_records
+from keel.mesh.etcdstate import Restored, Stage, files, lost_records, signer
 from keel.mesh.etcdstate.remedies import add_key
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import commands
@@ -67,6 +67,7 @@ def own_evidence(host: Host) -> TellAnswer:
         intermediate=None if granted is None else certs.der(granted[1].certificate),
         record=files.load_record(host),
         formed=files.load_cluster(host).stage is Stage.FORMED,
+        signing=files.load_signing_envelope(host) if signer.lost(State(host)) else None,
     )
 
 

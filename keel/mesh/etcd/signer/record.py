@@ -181,6 +181,8 @@ def check(state: State) -> StepResult:
             return follow(host, confirmed)
         if refusal := succession.unconfirmed(state):
             raise refusal
+    if missed := succession.ask_former_signer(state):
+        return _follow_removed(state, missed)
     if record is None:
         signing.check_first_key(state)
         return _unchanged(record)
@@ -194,6 +196,16 @@ def check(state: State) -> StepResult:
         if _rival_epochs(node, record):
             return _outrank_rivals(host)
     return _unchanged(record)
+
+
+def _follow_removed(state: State, raw: bytes) -> StepResult:
+    """This node then knows that the signer is lost, and can replace it."""
+    host = state.host
+    with store.locked_node(host) as node:
+        if signer.signer_epoch(State(host, node)) == signer.signer_epoch(state):
+            host.files.write(host.paths.signing, raw)
+    follow(host)
+    return done("learned that the signer has moved to a member that was removed since")
 
 
 def _rival_epochs(node: Node, record: SigningRecord) -> list[int]:

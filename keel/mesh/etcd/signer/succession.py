@@ -8,8 +8,10 @@ Invariants:
      follows the record's author.
 (A4) The current signer is the only guarantor until it is removed. After that, the guarantors are
      this node's trust roots, and the members that removed the signer with the recovery key.
-(A5) The record of a removed member can lead to a later record of a member. It is never followed
-     itself, and it cannot hide a record that this node would accept without it.
+(A5) The record of a removed member can lead to a later record of a member. It cannot hide a
+     record that this node would accept without it.
+(A6) Such a record is itself followed only if the current signer says that it follows that record.
+     This node has then missed a move of the signer, and the removal of the new signer.
 """
 
 from collections.abc import Iterable, Sequence
@@ -177,6 +179,23 @@ def ask_guarantors(state: State) -> list[SignerRecord]:
             record = save_received.parse_record(answer.record or b"")
             statements.append(dsse.reopen(SignerRecord, record.holder))
     return statements
+
+
+def ask_former_signer(state: State) -> bytes | None:
+    """Return the record of a removed member to which the current signer has given way (A6)."""
+    node, epoch = state.node, signer.signer_epoch(state)
+    ahead = [
+        record.raw
+        for record in published(node)
+        if not record.of_member and 0 < epoch < record.body.epoch and verified_root(record)
+    ]
+    asked = [peer for peer in store.others(node) if peer.key == signer.verified_signer(state)]
+    if not ahead:
+        return None
+    answers = rpc.poll(
+        state.host, node, asked, Tell(), TELL, TellAnswer, timeout_seconds=TELL_SECONDS
+    )
+    return next((one.signing for one in answers.values() if one.signing in ahead), None)
 
 
 def unconfirmed(state: State) -> Refused | None:

@@ -70,6 +70,7 @@ class LocalReport(Struct, frozen=True, kw_only=True):
     is_joining: bool = False
     inviter: SigningKey | None = None  # Set only while a join is unfinished.
     unfinished_restore: UnfinishedRestore | None = None
+    replacing: SigningKey | None = None  # The member whose `replace` has the consent of this node.
 
     has_saved_relay_table: bool = False  # in /etc/nftables.conf
     firewall_tables: Sequence[str] | None = None  # None if unknown, or if WireGuard is down.

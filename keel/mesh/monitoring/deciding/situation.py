@@ -306,19 +306,20 @@ class Situation(Struct, frozen=True, kw_only=True):
     def replacer(self, keys: Collection[SigningKey]) -> Member | None:
         """Return the running member that is best able to replace these members.
 
-        Only a member with etcd's data can repair the cluster and the signer. Before the first
-        cluster, a new signer needs at least a root certificate. Among equals, this node is
-        preferred, unless it is the successor.
+        A command that has begun blocks all other members. Only a member with etcd's data can repair
+        the cluster and the signer. Before the first cluster, a new signer needs at least a root
+        certificate. Among equals, this node is preferred, unless it is the successor.
         """
         has_no_data = self.etcd.obstacle == rule_names.ETCD_DATA_MISSING
 
-        def ability(member: Member) -> tuple[bool, bool, bool, bool]:
+        def ability(member: Member) -> tuple[bool, ...]:
+            has_begun = member.key == self.mesh.local.replacing
             is_empty = has_no_data and member.key == self.node.key
             has_data = self.etcd.roles.get(member.key) in IN_CLUSTER and not is_empty
             lacks_root = member.key == self.node.key and self.etcd.root_expiry is None
             may_sign = member.capable and not lacks_root
             is_successor = member in map(self.successor, keys)
-            return has_data, self.may_remove(member, keys), may_sign, not is_successor
+            return has_begun, has_data, self.may_remove(member, keys), may_sign, not is_successor
 
         survivors = (member for member in self.running() if member.key not in keys)
         return max(survivors, key=ability, default=None)

@@ -24,6 +24,7 @@ from keel.mesh.node import (
     space_sample,
 )
 from keel.mesh.node.store import Node
+from keel.mesh.recovery import consent
 from keel.mesh.wireguard import bridge_survey
 from keel.ports import Host
 from keel.results.errors import KeelError
@@ -63,6 +64,7 @@ def collect(
         is_joining=is_joining,
         inviter=join.inviter if join else None,
         unfinished_restore=_unfinished_restore(host, node),
+        replacing=consent.in_force(host, node),
         has_saved_relay_table=_has_saved_relay_table(host),
         firewall_tables=host.machine.firewall_tables() if has_interface else None,
         can_relay=has_interface and not host.files.exists(host.paths.cannot_relay),
