@@ -16,6 +16,7 @@ from keel.mesh.monitoring.problems.problem import Problem
 from keel.mesh.node import clock_check, store
 from keel.ports import Host
 from keel.results.errors import Exit
+from keel.text import hint_steps
 from keel.values.record_types import fields_of
 
 NOT_IN_MESH = "This node is not in a mesh, so only the local checks ran."
@@ -118,4 +119,4 @@ def _story_lines(label: str, story: Story) -> Iterator[str]:
     for each in story.consequences:
         yield f"   - {each.text} ({each.code})"
         yield from (f"     evidence: {x}" for x in each.evidence if not x.startswith(FROM_STATUS))
-    yield f"   hint: {story.hint}"
+    yield from hint_steps.lines(story.hint, label="   hint:")

@@ -14,16 +14,19 @@ from keel.mesh.membership.members import join_names
 from keel.mesh.monitoring.deciding import stories
 from keel.mesh.monitoring.deciding.status_document import Status
 from keel.mesh.monitoring.deciding.verdict import (
+    ClusterState,
     EtcdState,
     Health,
     MemberState,
     OverviewRow,
+    Verdict,
+    etcd_text,
     health_text,
-    verdict_text,
+    members_text,
 )
 from keel.mesh.monitoring.problems.problem import Problem, Severity
 from keel.mesh.reach.tolerance import LinkKind
-from keel.text import wrapping
+from keel.text import hint_steps, wrapping
 
 COLUMNS = 80
 HEADERS = ("NAME", "STATE", "PATH", "RTT", "ETCD", "ROLE")
@@ -32,6 +35,11 @@ GAP = "  "
 EMPTY = "-"
 
 _HEALTH_COLORS = {Health.OK: Color.GREEN, Health.WARNING: Color.YELLOW, Health.CRITICAL: Color.RED}
+_CLUSTER_COLORS = {
+    ClusterState.SERVING: Color.GREEN,
+    ClusterState.ALARM: Color.RED,
+    ClusterState.NO_LEADER: Color.RED,
+}
 _SEVERITY_COLORS = {Severity.WARNING: Color.YELLOW, Severity.CRITICAL: Color.RED}
 _STATE_COLORS = {
     MemberState.UP: Color.GREEN,
@@ -51,7 +59,6 @@ _ETCD_CELLS = {
 
 def status_lines(found: Status, *, long: bool = False) -> list[Line]:
     verdict = found.verdict
-    health = Span(health_text(verdict), _HEALTH_COLORS[verdict.tone])
     # A removed node cannot see the members, so its table would show them all as down.
     paragraphs = (
         [] if verdict.removed else [_table(found.overview), _services(found), _plain(_notes(found))]
@@ -62,10 +69,21 @@ def status_lines(found: Status, *, long: bool = False) -> list[Line]:
         list(_problem_lines(found, long=long)),
         list(_note_lines("advice", found.advice, long=long)),
     ]
-    lines: list[Line] = [(health, Span(verdict_text(verdict).removeprefix(health.text)))]
+    lines = _headline(verdict)
     for paragraph in filter(None, paragraphs):
         lines += [(), *paragraph]
     return lines
+
+
+def _headline(verdict: Verdict) -> list[Line]:
+    etcd = Span(etcd_text(verdict), None if verdict.removed else _CLUSTER_COLORS.get(verdict.etcd))
+    first = (etcd, Span(" "), Span(health_text(verdict), _HEALTH_COLORS[verdict.tone]))
+    if not (members := members_text(verdict)):
+        return [first]
+    whole = (*first, Span(f" {members}"))
+    return (
+        [whole] if sum(len(span.text) for span in whole) <= COLUMNS else [first, (Span(members),)]
+    )
 
 
 def _plain(texts: Iterable[str]) -> list[Line]:
@@ -216,7 +234,7 @@ def _labeled(label: str, text: str, color: Color | None) -> Iterator[Line]:
 
 
 def _hint(remedy: str) -> list[str]:
-    return _wrap(remedy, first="  hint: ", indent=" " * len("  hint: "))
+    return hint_steps.lines(render.harmless(remedy), _columns(), label="  hint:")
 
 
 def _wrap(text: str, *, first: str = "", indent: str = "  ") -> list[str]:

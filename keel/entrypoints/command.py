@@ -26,7 +26,7 @@ from keel.results.errors import (
     after_change,
 )
 from keel.results.outcome import Plan, Planned
-from keel.text import wrapping
+from keel.text import hint_steps, wrapping
 from keel.values.record_types import replace
 
 SIGINT_STATUS = 128 + 2
@@ -231,7 +231,11 @@ def _write_data(stdout: TextIO, text: str) -> None:
 def _write_note(stderr: TextIO, text: str) -> None:
     """Write to standard error. A failure to write must not stop the command."""
     with contextlib.suppress(OSError, ValueError):
-        print(wrapping.for_stream(text, stderr), file=stderr, flush=True)
+        print(
+            wrapping.for_stream(hint_steps.for_stream(text, stderr), stderr),
+            file=stderr,
+            flush=True,
+        )
 
 
 def run() -> int:

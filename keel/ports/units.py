@@ -32,6 +32,7 @@ class UnitState(Struct, frozen=True, kw_only=True):
     is_overdue: bool = False  # a start has outlasted JobRunningTimeoutSec=, and continues
     restarts: int = 0  # the automatic restarts since the last requested start
     memory_max_bytes: int | None = None
+    is_skipped: bool = False  # a condition has prevented the last start
 
 
 class UnitFailure(Struct, frozen=True, kw_only=True):

@@ -68,10 +68,10 @@ def _hanging(line: str, columns: int) -> list[str]:
     first, *rest = wrap(text, columns, first=label, indent=indent)
     if label.strip() and _length(first) > columns >= _length(word := first.removeprefix(label)):
         first, rest = label.rstrip(), [indent + word, *rest]
-    return [_moved_left(one, columns) for one in (first, *rest)]
+    return [moved_left(one, columns) for one in (first, *rest)]
 
 
-def _moved_left(line: str, columns: int) -> str:
+def moved_left(line: str, columns: int) -> str:
     """Give up a part of the indent, if a long command then fits."""
     excess = _length(line) - columns
     return line.removeprefix(" " * excess)

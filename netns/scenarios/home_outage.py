@@ -2,11 +2,15 @@
 
 Both sides name the site instead of dead members. Each member sends at most one message when the
 outage begins, and one when it ends. Afterwards the log has one line for the outage.
+
+Then one voter is cut off briefly, and the member without etcd is switched off for the night.
 """
 
 from __future__ import annotations
 
 import json
+import re
+import time
 from pathlib import Path
 from typing import Any
 
@@ -16,7 +20,7 @@ from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Family, Name, Nat, names, node
 from netns.scenario import Report
 from netns.scenarios.sites import output, plug_in_at_home
-from netns.steps import alerts, etcdcluster, mesh
+from netns.steps import alerts, etcdcluster, hints, mesh
 
 A, B, C, D = EVERYONE = names(4)
 VOTERS = (A, B, C)
@@ -31,12 +35,14 @@ PORT = 8080
 HOOKED = "/root/hooked"
 CHANNELS = f"""\
 monitor:
+  heartbeat: "http://{node(A).hosts[0]}:{PORT}/heartbeat"
   channels:
     - {{type: webhook, url: "http://{node(A).hosts[0]}:{PORT}/"}}
     - {{type: command, argv: [{alerts.PAGER}]}}
 """
 """The webhook is outside the home, so only the command works there during the outage."""
 ALERT_SECONDS = 480.0  # the delay of five minutes, and the samples before and after it
+BRIEF_SECONDS = 100.0
 EITHER = "either this site is cut off, or that member is down"
 
 Message = dict[str, Any]
@@ -49,6 +55,8 @@ def run(lab: Lab, report: Report) -> None:
     lab.heal(C)
     count_messages(lab, report)
     read_log(lab, report)
+    brief_cut(lab, report)
+    night(lab, report)
 
 
 def prepare(lab: Lab) -> None:
@@ -136,3 +144,50 @@ def read_log(lab: Lab, report: Report) -> None:
         lasting = [line for line in text.splitlines()[1:] if line.split()[3] != "-"]
         outage = "the site of c and d was running, but cut off from a and b; etcd kept serving"
         report.expect(len(lasting) == 1 and outage in lasting[0], "the outage is one line")
+
+
+def brief_cut(lab: Lab, report: Report) -> None:
+    """Only b samples its status during the cut, as it may happen with timers of five minutes."""
+    timers = ("keel-mesh-etcd.timer", "keel-mesh-sync.timer")
+    for name in (A, C, D):
+        lab.exec(name, ["systemctl", "stop", *timers, "keel-mesh-etcd-fast.timer"])
+    begun = time.monotonic()
+    lab.cut(B)
+    while time.monotonic() < begun + BRIEF_SECONDS:
+        tend(lab, B)
+    lab.heal(B)
+    mesh.wait_until_whole(lab, EVERYONE)
+    etcdcluster.wait_for_voters(lab, VOTERS)
+    for name in (A, C, D):
+        lab.exec(name, ["systemctl", "start", *timers])
+    tend(lab, B)
+    document = json.loads(lab.exec(A, ["keel", "mesh", "log", "--since", "1h", "--json"]).stdout)
+    texts = [line["text"] for line in document["timeline"]]
+    is_reported = any(re.match("b (ha[ds] no contact|(is|was) running, but cut)", t) for t in texts)
+    blamed = [text for text in texts if re.search("(is|are|was|were) down|no quorum", text)]
+    report.expect(is_reported and not blamed, f"the log has only b's lack of contact: {texts}")
+
+
+def tend(lab: Lab, name: Name) -> None:
+    lab.exec(name, ["rm", "-f", "/run/keel/looked"])
+    lab.exec(name, ["systemctl", "start", "keel-mesh-etcd.service"], check=False)
+
+
+def night(lab: Lab, report: Report) -> None:
+    lab.exec(A, ["keel", "mesh", "status", "--wait", "5m"], timeout=ALERT_SECONDS)
+    lab.kill(D)
+    hints.expect_raised(lab, report, A, "member-down")
+    headline = output(lab, A, "keel mesh status").partition(" NAME")[0]
+    report.expect("Needs attention. 3 of 4" in headline, f"d is no emergency: {headline}")
+    ready = lab.exec(A, ["keel", "mesh", "status", "--wait", "1m"], check=False)
+    report.expect(ready.returncode == 0, "`status --wait` does not wait for d")
+
+    def heartbeats() -> int:
+        lines = lab.journal(A, "-u", "webhook", "-o", "cat").splitlines()
+        return sum(
+            line.startswith(f"{node(A).hosts[0]} ") and "/heartbeat" in line for line in lines
+        )
+
+    before = heartbeats()
+    tend(lab, A)
+    lab.wait(lambda: heartbeats() > before, PATIENCE_SECONDS, "a's next heartbeat")

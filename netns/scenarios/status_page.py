@@ -32,7 +32,7 @@ def run(lab: Lab, report: Report) -> None:
     start = ["systemd-run", f"--unit={UNIT}", "--remain-after-exit"]
     output = (f"--property=StandardOutput=file:{URL_FILE}", "--property=StandardError=journal")
     lab.exec(A, [*start, *output, "keel", "mesh", "page"])
-    lab.wait(lambda: shows("3 of 3 members up. etcd serves"), CHANGE_SECONDS, "the page")
+    lab.wait(lambda: shows("etcd takes writes and tolerates 1"), CHANGE_SECONDS, "the page")
     report.expect(shows(" ms</text>"), "the drawing has a round trip")
     guessed = lab.exec(A, ["python3", "-c", FETCH], input="http://127.0.0.1:4781/", check=False)
     report.expect("HTTP Error 404" in guessed.stderr, "the page needs the printed URL")

@@ -59,7 +59,7 @@ def upgrade_with_pip(lab: Lab, report: Report) -> None:
     )
     lab.exec(A, ["sh", "-ec", raise_version])
     said = lab.exec(A, ["keel", "mesh", "status"]).stdout
-    report.expect("`keel spec apply`" in " ".join(said.split()), f"after the upgrade: {said}")
+    report.expect("keel spec apply" in said, f"after the upgrade: {said}")
     lab.exec(A, ["keel", "spec", "apply"])
     lab.wait(lambda: lab.exec(A, main_pid).stdout != before, PATIENCE_SECONDS, "a new channel")
     lab.exec(A, ["keel", "diff"])

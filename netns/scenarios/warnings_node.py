@@ -7,12 +7,14 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterator
+from pathlib import Path
 
 from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import IPV4, Family, Mode, names
 from netns.scenario import Report
-from netns.steps import hints, mesh, tunnels
+from netns.steps import hints, mesh, packaging, tunnels
+from netns.steps.packaging import HIGHER_DEBS
 
 NAME = "warnings_node"
 LINK = "5ms,0ms,0%"
@@ -23,6 +25,7 @@ FAMILY = Family.IPV4
 A, B = EVERYONE = names(2)
 SPEC = "/etc/keel/spec.yaml"
 CHECKS = "/etc/keel/checks.d"
+SKIPPING_DROP_IN = Path("/etc/systemd/system/keel-channel.service.d/skip.conf")
 WORKER_DROP_IN = "/etc/systemd/system/keel-passes.service.d/broken.conf"
 BREAK_WORKER = f"""\
 mkdir -p $(dirname {WORKER_DROP_IN})
@@ -51,6 +54,8 @@ def run(lab: Lab, report: Report) -> None:
         timer_stopped,
         unit_disabled,
         unit_masked,
+        unit_skipped,
+        package_unpacked,
         spec_mistyped,
         spec_of_a_login_user,
         settings_of_a_login_user,
@@ -200,6 +205,32 @@ def state_of_a_login_user(lab: Lab, report: Report) -> None:
     warning.type("chown")
     warning.type("systemctl restart")
     lab.wait(lambda: not hints.codes(lab, B), PATIENCE_SECONDS, "b to have no warning")
+
+
+def unit_skipped(lab: Lab, report: Report) -> None:
+    lab.exec(B, ["mkdir", "-p", str(SKIPPING_DROP_IN.parent)])
+    lab.put(B, str(SKIPPING_DROP_IN), "[Unit]\nConditionPathExists=/nonexistent\n")
+    lab.exec(B, ["sh", "-ec", "systemctl daemon-reload; systemctl restart keel-channel"])
+    warning = hints.expect_raised(lab, report, B, "unit-idle")
+    shown = lab.exec(B, warning.command("systemctl status").split(), check=False).stdout
+    report.expect("ConditionPathExists=/nonexistent" in shown, "the hint shows the condition")
+    lab.exec(B, ["rm", str(SKIPPING_DROP_IN)])
+    warning.type("systemctl daemon-reload")
+    lab.wait(lambda: not hints.codes(lab, B), PATIENCE_SECONDS, "b to have no warning")
+
+
+def package_unpacked(lab: Lab, report: Report) -> None:
+    packaging.put_higher_version(lab, B)
+    lab.exec(B, ["dpkg", "--unpack", *HIGHER_DEBS])
+    for _ in ("with the old channel", "after that has stopped"):
+        codes = hints.codes(lab, B)
+        report.expect(codes == ["package-unfinished"], f"there is one warning: {codes}")
+        applied = lab.exec(B, ["keel", "spec", "apply"], check=False)
+        report.expect("--fix-broken" in applied.stderr, "`keel spec apply` reports no success")
+        lab.exec(B, ["systemctl", "restart", "keel-passes.socket", "keel-channel"])
+    hints.expect_raised(lab, report, B, "package-unfinished").type("apt-get", answer="y")
+    lab.wait(lambda: not hints.codes(lab, B), PATIENCE_SECONDS, "b to have no warning")
+    mesh.wait_until_whole(lab, EVERYONE)
 
 
 def worker_broken(lab: Lab, report: Report) -> None:

@@ -84,6 +84,7 @@ CAUSES = {
         "two nodes of one name join during a partition",
     ),
     "node-removed": ("warnings_network", "a removed member tries to join"),
+    "package-unfinished": ("warnings_node", "apt stops after it has unpacked keel"),
     "path-mtu": ("warnings_network", "the link drops large packets"),
     "recovery-outdated": ("recovery/test_status", "the signer is off when the key is created"),
     "registrar-fails": ("services/test_status", "/etc/hosts is immutable"),

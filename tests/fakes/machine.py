@@ -95,6 +95,7 @@ class FakeUnit:
     """The same, for longer than systemd waits."""
     executes: bool = False
     """The command of a oneshot unit has not ended yet."""
+    is_skipped: bool = False
     runs: UnitRuns = field(default_factory=UnitRuns)
 
 
@@ -151,6 +152,7 @@ class FakeUnits:
             comes_up=found.comes_up,
             is_overdue=found.is_overdue,
             restarts=found.restarts,
+            is_skipped=found.is_skipped,
         )
 
     def last_failure(self, unit: str) -> UnitFailure | None:

@@ -11,6 +11,7 @@ from keel.mesh.monitoring.alerting.notices import Notice, mark_logged
 from keel.mesh.monitoring.problems.problem import Problem, Severity
 
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
+HINT = "check b. If b runs, run `ssh root@b`"
 
 
 def notice(text, remedy="fix it", severity=Severity.WARNING, event=Event.RAISED):
@@ -19,9 +20,10 @@ def notice(text, remedy="fix it", severity=Severity.WARNING, event=Event.RAISED)
 
 
 def test_the_worst_news_comes_first():
-    notices = [notice("old", event=Event.CLOSED), notice("bad", "ssh root@b", Severity.CRITICAL)]
+    notices = [notice("old", event=Event.CLOSED), notice("bad", HINT, Severity.CRITICAL)]
     fields = chat_text.webhook_fields("a", notices)
-    body = "critical: bad (x)\nhint: ssh root@b\n\nresolved: no longer true: old (x)"
+    steps = "hint:\n1. Check b.\n2. If b runs, run:\n     ssh root@b"
+    body = f"critical: bad (x)\n{steps}\n\nresolved: no longer true: old (x)"
     assert fields["text"] == fields["content"] == f"keel on a: critical, resolved\n```\n{body}\n```"
 
 
@@ -46,7 +48,7 @@ def test_a_message_fits_and_counts_what_it_leaves_out(char, count):
 
 
 def test_a_long_hint_is_replaced_instead_of_cut():
-    assert chat_text.body([notice("bad", "y" * 900)]).endswith("hint: run 'keel mesh status'")
+    assert chat_text.body([notice("bad", "y" * 900)]).endswith("hint: Run:\n    keel mesh status")
 
 
 def test_the_history_is_bounded_and_has_no_reminders():

@@ -5,11 +5,12 @@ import pytest
 from keel.cli.page import backups, html
 from keel.cli.status import collect_status
 from keel.ports.page_server import Page
+from keel.results.errors import Refused
 from keel.system import page_server
 from keel.system.clock import SystemClock
 from keel.values.record_types import replace
 from tests.flow.arranged import given
-from tests.flow.growing import three_voters
+from tests.flow.growing import five_voters, three_voters
 from tests.page.chromium import DESKTOP, PHONE, chromium
 from tests.page.pages_kit import (
     MARKED_TEXTS,
@@ -23,6 +24,17 @@ from tests.page.pages_kit import (
 world = given(three_voters)
 
 IS_TOO_WIDE = "document.documentElement.scrollWidth > screen.width"
+PHONE_HEIGHT = 740
+BROKEN_WORDS = """(() => {
+  const walker = document.createTreeWalker(e, NodeFilter.SHOW_TEXT), broken = [];
+  while (walker.nextNode()) for (const word of walker.currentNode.data.matchAll(/\\S+/g)) {
+    const range = new Range();
+    range.setStart(walker.currentNode, word.index);
+    range.setEnd(walker.currentNode, word.index + word[0].length);
+    if (range.getClientRects().length > 1) broken.push(word[0]);
+  }
+  return broken;
+})()"""
 EDGES = "(({left, top, right, bottom}) => [left, top, right, bottom])(e.getBoundingClientRect())"
 
 
@@ -71,8 +83,8 @@ def test_a_healthy_mesh(world, tab, show):
     world.net.delay("a", "b", 0.125)
     url = show(page_of(world, "a"))
     assert tab.each("#verdict h1, #verdict p") == [
-        "All is well.",
-        "3 of 3 members up. etcd serves and tolerates 1 failure.",
+        "etcd takes writes and tolerates 1 failure.",
+        "All is well. 3 of 3 members up.",
     ]
     red, green, _ = color(tab, "h1")
     assert green > red
@@ -90,7 +102,10 @@ def test_a_healthy_mesh(world, tab, show):
 def test_a_member_is_down(world, tab, show, width, scheme):
     lose(world, "c")
     show(page_of(world, "a"), width=width, scheme=scheme)
-    assert tab.each("#verdict p") == ["2 of 3 members up. etcd serves and tolerates no failure."]
+    assert tab.each("#verdict h1, #verdict p") == [
+        "etcd takes writes, but tolerates no failure.",
+        "Critical. 2 of 3 members up.",
+    ]
     assert tab.each("#drawing .member.down .name") == ["c"]
     assert len(tab.each("#drawing .line.none")) == 2
     assert tab.each("#warnings .problem")[0].startswith("Critical: c is down")
@@ -168,4 +183,47 @@ def test_the_page_reloads_itself(world, tab, show):
         tab.wait_for_load()
         if tab.each("meta[http-equiv=refresh]") == []:
             break
-    assert tab.each("#verdict p")[0].startswith("2 of 3 members up.")
+    assert tab.each("#verdict p")[0].endswith("2 of 3 members up.")
+
+
+def test_the_live_page_reloads_into_the_error_page_and_back(world, tab, show):
+    host = world.host("a")
+    live = html.status_page(collect_status(host), backups.Backups(), host.clock.now(), 1)
+    error = Refused("rule", "cannot read `a-file`", "run `keel mesh up --moved` to repair it")
+    show(live, width=PHONE)
+    show.server.publish(html.error_page(error, host.clock.now(), 1))
+    assert reloads_to(tab, "The status is unknown.")
+    assert tab.each("#verdict p, .command") == ["cannot read a-file", "keel mesh up --moved"]
+    assert not tab.evaluate(IS_TOO_WIDE)
+    show.server.publish(live)
+    assert reloads_to(tab, "etcd takes writes and tolerates 1 failure.")
+
+
+def reloads_to(tab, heading):
+    for _ in range(10):
+        tab.wait_for_load()
+        if tab.each("h1") == [heading]:
+            return True
+    return False
+
+
+def test_the_replacement_of_a_lost_majority_is_on_the_first_screen_of_a_phone(tmp_path, tab, show):
+    five = five_voters(tmp_path)
+    for name in "cde":
+        lose(five, name)
+    five.net.clock.sleep(1000)
+    show(page_of(five, "a"), width=PHONE)
+    assert tab.each("h1") == ["etcd takes no writes from this node."]
+    commands = tab.each("#warnings li > .remedy .command")
+    assert commands == ["keel mesh status", "keel mesh replace c d e --key FILE"]
+    *_, bottom = tab.each("#warnings li > .remedy", EDGES)[0]
+    assert bottom < PHONE_HEIGHT
+
+
+@pytest.mark.parametrize("padding", range(0, 14, 2))
+def test_no_option_breaks_at_a_hyphen(world, tab, show, padding):
+    command = f"keel mesh {'x' * (12 + padding)} --without-checksum --only-missing rotate-key"
+    error = Refused("rule", f"`{command}` has failed", f"run `{command}`")
+    show(html.error_page(error, world.host("a").clock.now(), 0), width=PHONE)
+    assert tab.each("code") == [command, command]
+    assert tab.each("code", BROKEN_WORDS) == [[], []]

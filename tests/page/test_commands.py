@@ -39,8 +39,8 @@ def file(world):
 def test_html_writes_the_page_and_still_prints_the_status(world, file):
     status, out, notes = typed(world, "a", f"mesh status --html {file}")
     assert (status, notes) == (Exit.DONE, [f"keel: wrote the page to {file}"])
-    assert out.startswith("All is well.")
-    assert "All is well.3 of 3 members up." in text_of(file.read_bytes())
+    assert out.startswith("etcd takes writes and tolerates 1 failure. All is well.")
+    assert "tolerates 1 failure.All is well. 3 of 3 members up." in text_of(file.read_bytes())
     assert b'http-equiv="refresh"' not in file.read_bytes()
     assert stat.S_IMODE(file.stat().st_mode) == 0o600
 

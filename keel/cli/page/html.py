@@ -26,6 +26,7 @@ from keel.mesh.monitoring.deciding.status_document import Status
 from keel.ports import Host
 from keel.ports.page_server import Page
 from keel.results.errors import KeelError, Refused, StateCorrupt
+from keel.text import hint_steps
 
 SIGNATURE = b"<!doctype html>\n<!-- keel status page -->\n"
 """The beginning of every page. `write` replaces no other file."""
@@ -45,7 +46,8 @@ def status_page(
         backups=stored,
         stories=stories.critical_first(status.warnings),
         health_text=verdict.health_text(status.verdict),
-        facts_text=verdict.facts_text(status.verdict),
+        etcd_text=verdict.etcd_text(status.verdict),
+        members_text=verdict.members_text(status.verdict),
         groups=groups,
         drawing=drawing.draw([row for _, rows in groups for row in rows], status.paths),
         ipv4_addresses=sorted(status_details.ipv4_addresses(status).items()),
@@ -118,6 +120,7 @@ def _templates() -> jinja2.Environment:
     templates.filters |= {
         "relative_to": timeline.relative_text,
         "round_trip": drawing.round_trip_text,
+        "steps": hint_steps.steps,
         "utc": _utc_text,
     }
     return templates

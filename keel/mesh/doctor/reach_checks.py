@@ -17,6 +17,7 @@ from keel.mesh.monitoring.problems.catalog import finding
 from keel.mesh.monitoring.problems.codes import SILENT_MEMBER, Code
 from keel.mesh.monitoring.problems.problem import Problem, Topic
 from keel.mesh.reach import relay_addresses
+from keel.text.durations import duration
 from keel.values.record_types import replace
 from keel.values.types import Endpoint
 
@@ -105,7 +106,7 @@ def _describe_peer(mesh: MeshReport, report: MemberReport, now: datetime) -> str
         relay = relay_addresses.relay_of(mesh.node.roster, peer.endpoint)
         facts[0] = f"through {mesh.node.name_of(relay) if relay else 'an unknown relay'}"
     if peer.latest_handshake:
-        facts[1] = f"last handshake {(now - peer.latest_handshake).total_seconds():.0f} s ago"
+        facts[1] = f"last handshake {duration((now - peer.latest_handshake).total_seconds())} ago"
     facts.append("packets arrive" if report.heard else "no packet arrived")
     return f"{name}: {', '.join(facts)}"
 

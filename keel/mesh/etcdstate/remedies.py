@@ -98,3 +98,7 @@ EMPTY_CLUSTER = f"If the mesh had a cluster before, bring its data back as in {W
 PATRONI_STEPS = 'If you have set up Patroni by hand, follow "Patroni" in docs/applications.md'
 BEFORE_A_RESET = f"{PATRONI_STEPS} first"
 """A reset cannot protect a prefix, because the newer values are lost."""
+ABOUT_PATRONI = (
+    'follow "Patroni" in docs/applications.md for any Patroni that you have set up by hand'
+)
+"""The same caution, as a step before the command."""

@@ -141,7 +141,7 @@ def _start_standby(host: Host) -> None:
 
 
 def _check_may_begin(host: Host, node: Node) -> None:
-    units.refuse_masked(host)
+    units.refuse_blocked(host)
     obstacle = _local_obstacle(host, node)
     others = store.others(node)
     if obstacle is None and others:

@@ -16,7 +16,7 @@ LIMIT = timedelta(seconds=300)  # The channel refuses messages with a larger dif
 PROOF_SECONDS = 300.0
 """The operator may overrule older offsets, because they may come from members that have died."""
 
-RESTART_NTP = "restart NTP with `timedatectl set-ntp false && timedatectl set-ntp true`"
+RESTART_NTP = "run `timedatectl set-ntp false && timedatectl set-ntp true`"
 """The advice of every hint about a wrong clock. It works whether NTP is on or off.
 
 `set-ntp true` alone does nothing to a running service. systemd-timesyncd may then take 34 minutes

@@ -8,6 +8,13 @@ from keel.ports import UnitState
 
 MASKED = "is masked"
 FAILED = "has failed"
+SKIPPED = "was skipped by systemd, because one of its conditions is not met"
+HELD = "the installation of keel's package is unfinished, so systemd starts none of keel's services"
+FINISH_INSTALLATION = (
+    "run `apt-get --fix-broken install`. If apt says that dpkg was interrupted, run"
+    " `dpkg --configure -a`. If apt would remove one of keel's packages, answer no, and repeat the"
+    " upgrade instead"
+)
 RESTART_SERVICES = "systemctl restart keel-passes.socket keel-channel"
 OWNER_REPAIRS = {
     "/etc/keel/": "chown root: /etc/keel /etc/keel/.spec.json",  # Programs own their credentials.
@@ -22,11 +29,18 @@ class OwnUnits(Struct, frozen=True, kw_only=True):
     wrong: Mapping[str, str]
     states: Mapping[str, UnitState]
     etcd: UnitState
+    is_held: bool = False
+    """An upgrade of the package blocks every service. That is then the only fault."""
 
     def remedy(self, unit: str) -> str:
         """Return the remedy for a faulty unit, or "" if `keel spec apply` repairs the unit."""
         if self.wrong[unit] == MASKED:
             return unmask_remedy(unit, self.states[unit])
+        if self.wrong[unit] == SKIPPED:
+            return (
+                f"run `systemctl status {unit}` to see the condition, and remove it from its"
+                f" drop-in. Then run `systemctl daemon-reload && systemctl start {unit}`"
+            )
         if self.wrong[unit] == FAILED and unit.endswith(".service"):
             cause = f"fix the cause that `journalctl -u {unit}` shows"
             return f"{cause}, then run `systemctl start {unit}`"

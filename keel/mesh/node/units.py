@@ -3,10 +3,21 @@
 from ipaddress import IPv6Address
 
 from keel.mesh.node import last_pass
-from keel.mesh.node.unit_states import FAILED, MASKED, OwnUnits, unmask_remedy
+from keel.mesh.node.unit_states import (
+    FAILED,
+    FINISH_INSTALLATION,
+    HELD,
+    MASKED,
+    SKIPPED,
+    OwnUnits,
+    unmask_remedy,
+)
 from keel.places import unit_names
 from keel.ports import CHANNEL_PORT, Host, UnitState
 from keel.results.errors import ProcFailed, Refused
+
+_MAY_BE_SKIPPED = (unit_names.TEND_UNIT, unit_names.FAST_UNIT)
+"""Their own conditions skip these units on a member that has no work for them."""
 
 
 def install_channel_address(host: Host, address: IPv6Address) -> None:
@@ -40,12 +51,14 @@ def inspect_units(host: Host) -> OwnUnits:
     names = (*unit_names.ENABLED_UNITS, *unit_names.PASSES, *unit_names.PULLED_IN)
     etcd, *own = host.units.states(unit_names.ETCD_UNIT, *names)
     states = dict(zip(names, own, strict=True))
-    faults = {unit: _fault(unit, state) for unit, state in states.items()}
+    is_held = host.files.exists(host.paths.upgrade_hold)
+    faults = {} if is_held else {unit: _fault(unit, state) for unit, state in states.items()}
     return OwnUnits(
         listens=states[unit_names.CHANNEL_SOCKET].active == "active",
         wrong={unit: why for unit, why in faults.items() if why},
         states=states,
         etcd=etcd,
+        is_held=is_held,
     )
 
 
@@ -59,13 +72,17 @@ def _fault(unit: str, state: UnitState) -> str:
         return MASKED
     if state.active == "failed" and unit not in (unit_names.CHANNEL_SOCKET, *unit_names.PULLED_IN):
         return FAILED
+    if state.is_skipped and state.active == "inactive" and unit not in _MAY_BE_SKIPPED:
+        return SKIPPED
     if unit in unit_names.ENABLED_UNITS and state.enabled != "enabled":
         return "is not enabled, so it will not start at boot"
     return "is not running" if unit in unit_names.TIMERS and state.active == "inactive" else ""
 
 
-def refuse_masked(host: Host) -> None:
-    """Refuse to continue if a unit is masked, because systemd cannot enable or start it."""
+def refuse_blocked(host: Host) -> None:
+    """Refuse to continue if systemd cannot enable or start the units."""
+    if host.files.exists(host.paths.upgrade_hold):
+        raise Refused("package-unfinished", HELD, FINISH_INSTALLATION)
     names = unit_names.ENABLED_UNITS
     for unit, state in zip(names, host.units.states(*names), strict=True):
         if _fault(unit, state) == MASKED:

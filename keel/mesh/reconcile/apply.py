@@ -80,7 +80,7 @@ def check(host: Host, spec: Spec) -> SpecPlan:
     """Refuse a spec that cannot be applied to this node. Return the plan that would apply it."""
     found = spec_plan.make(host, spec)
     refuse_unsuitable(host, spec, found.settings)
-    units.refuse_masked(host)
+    units.refuse_blocked(host)
     return found
 
 

@@ -7,7 +7,7 @@ from keel.cli import doctor
 from keel.cli.status import collect_status
 from keel.mesh.monitoring.deciding import stories, verdict
 from keel.mesh.monitoring.deciding.verdict import Health
-from keel.mesh.monitoring.problems.problem import OTHER_CASES
+from keel.text import hint_steps
 from tests.flow.steady import status_text
 from tests.page.pages_kit import page_of
 
@@ -27,7 +27,9 @@ def page_text(world, name, found):
 
 
 def likely(story_or_note):
-    return story_or_note.hint.removesuffix(OTHER_CASES)
+    """Return the hint's steps without their numbers, and without the pointer to other cases."""
+    hint = story_or_note.hint.partition(". For other cases")[0]
+    return [plain(f"{one.text} {one.command}") for step in hint_steps.steps(hint) for one in step]
 
 
 def assert_one_story(world, name):
@@ -48,6 +50,6 @@ def assert_one_story(world, name):
     for shown in (plain(status_text(found)), page_text(world, name, found)):
         assert plain(verdict.health_text(found.verdict)) in shown
         assert [one for one in (*found.warnings, *notes) if plain(one.text) not in shown] == []
-        assert [one for one in (*told, *notes) if plain(likely(one)) not in shown] == []
+        assert [step for one in (*told, *notes) for step in likely(one) if step not in shown] == []
     for shown in (status_text(found), diagnosis.text):
-        assert len(re.findall("`keel mesh replace ", shown)) <= 1, shown
+        assert len(re.findall("(?m)(?:^ +|`)keel mesh replace ", shown)) <= 1, shown

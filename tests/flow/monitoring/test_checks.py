@@ -22,6 +22,8 @@ from tests.flow.monitoring.alerting_kit import HOOK, two_with_alert_channels
 from tests.flow.monitoring.checks_kit import put_check, run_script
 from tests.monitoring.textfile import exporter_on, gauges
 
+NO_CLUSTER = "There is no etcd cluster."
+
 world = given(two_with_alert_channels)
 
 
@@ -298,7 +300,7 @@ def test_the_other_members_count_a_critical_check_but_raise_no_alert(world):
     put_check(world, "echo 'no `rm` on this node'; exit 2")
     results(world)
     status, text, _ = typed(world, "b", "mesh status --check")
-    assert (status, text.partition(" 2 of 2")[0]) == (Exit.DONE, "Critical on a.")
+    assert (status, text.partition(" 2 of 2")[0]) == (Exit.DONE, f"{NO_CLUSTER} Critical on a.")
     assert "a reports: the check db has the state critical: no 'rm' on a" in text
     found = document(world, "b", "mesh status")[1]
     assert (found["verdict"]["health"], found["warnings"]) == ("warning", [])
@@ -306,7 +308,7 @@ def test_the_other_members_count_a_critical_check_but_raise_no_alert(world):
     assert_one_story(world, "b")
     put_check(world, "exit 1")
     results(world)
-    assert typed(world, "b", "mesh status")[1].startswith("All is well.")
+    assert typed(world, "b", "mesh status")[1].startswith(f"{NO_CLUSTER} All is well.")
 
 
 def test_the_other_members_see_any_critical_problem_end_within_a_minute(world):
@@ -316,7 +318,7 @@ def test_the_other_members_see_any_critical_problem_end_within_a_minute(world):
     syncs(world, 1)
     world.host("a").paths.mesh.chmod(0o700)
     syncs(world, 1)
-    assert typed(world, "b", "mesh status")[1].startswith("All is well.")
+    assert typed(world, "b", "mesh status")[1].startswith(f"{NO_CLUSTER} All is well.")
 
 
 def test_the_healthy_page_has_the_checks_but_no_list_of_certificates(world):

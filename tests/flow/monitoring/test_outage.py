@@ -71,7 +71,7 @@ def test_at_home_the_own_link_is_the_first_suspect(offline, name):
     assert "own link is the first suspect (site-cut-off)" in text
     assert "a is unreachable: either this site is cut off, or that member is down" in text
     assert (text.count("hint:"), "down:" in text, "replace" in text) == (1, False, False)
-    assert "`keel mesh replace a b" in shown(offline, name, "mesh status --long")
+    assert ": keel mesh replace a b" in shown(offline, name, "mesh status --long")
     assert_one_story(offline, name)
 
 
@@ -227,7 +227,8 @@ def test_the_hint_for_a_node_that_hears_nobody_leaves_the_rare_cases_out(healthy
         if one["code"] == "all-silent"
     )
     assert len(silent["next"]) > 3
-    assert silent["remedy"] in shown(healthy, "a", "mesh status --long")
+    whole = shown(healthy, "a", "mesh status --long")
+    assert [step for step in silent["next"] if f": {step['command']}" not in whole] == []
 
 
 def test_a_member_that_is_catching_up_still_reports_its_paths(healthy):

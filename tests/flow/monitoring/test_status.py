@@ -254,7 +254,7 @@ def test_the_hint_for_a_suspect_member_depends_on_the_age_of_the_handshake(secon
     {
         "known": (9.8, 10.2, "its last packet arrived 10 s ago", "10s"),
         "since the last check": (0.0, 58.0, "arrived up to 58 s ago", "0-58s"),
-        "between two checks": (5.0, 58.0, "arrived between 5 and 58 s ago", "5-58s"),
+        "between two checks": (5.0, 58.0, "arrived between 5 s and 58 s ago", "5-58s"),
         "one check": (10.0, None, "the time of its last packet is unknown", ">10s"),
         "surely long ago": (30.0, 90.0, "no packet has arrived for 30 s", "30-90s"),
         "never": (None, None, "no packet has arrived from it", "<none>"),

@@ -17,7 +17,6 @@ from keel.mesh.monitoring.deciding.verdict import (
     Health,
     Verdict,
     overview,
-    verdict_text,
 )
 from keel.mesh.monitoring.observing.status import SILENT_PING_SECONDS, collect_all
 from keel.values.record_types import replace
@@ -33,6 +32,9 @@ from tests.flow.world import World
 ROUND_TRIP = 0.25
 COLOR = re.compile(r"\x1b\[[0-9;]*m")
 CLEAR = "\x1b[H\x1b[J"
+TOLERANT = "etcd takes writes and tolerates 1 failure."
+FRAGILE = "etcd takes writes, but tolerates no failure."
+HAS_LEADER = "etcd has a leader to take writes."
 
 
 @given
@@ -64,7 +66,7 @@ def shown(world, line, stdout, **environment):
 
 def test_a_healthy_mesh_is_one_line_and_one_table(world):
     assert lines(world)[:7] == [
-        "All is well. 4 of 4 members up. etcd serves and tolerates 1 failure.",
+        f"{TOLERANT} All is well. 4 of 4 members up.",
         "",
         "NAME  STATE  PATH       RTT     ETCD     ROLE",
         "a     up     direct     250 ms  serving  leader, signer",
@@ -82,28 +84,32 @@ def test_addresses_and_ids_are_shown_only_with_long(world):
 
 
 def test_a_node_without_etcd_reports_only_what_the_voters_say(world):
-    assert lines(world, "d")[0] == "All is well. 4 of 4 members up. etcd has a leader."
+    assert lines(world, "d")[0] == f"{HAS_LEADER} All is well. 4 of 4 members up."
     world.net.nodes["c"].units.stop("etcd.service")
     found = lines(world, "d")
-    assert found[0] == "Needs attention. 4 of 4 members up. etcd has a leader."
-    assert found[8:10] == [
+    assert found[0] == f"{HAS_LEADER} Needs attention. 4 of 4 members up."
+    assert found[8:12] == [
         "problem: etcd is not serving on c",
-        "  hint: run `keel mesh status` on c, and follow its hints",
+        "  hint: Run on c:",
+        "      keel mesh status",
+        "    and follow its hints.",
     ]
     assert_one_story(world, "d")
     world.net.nodes["b"].units.stop("etcd.service")
     world.etcd.settle()
-    assert lines(world, "d")[0] == "Critical. 4 of 4 members up. This node sees no etcd leader."
+    assert (
+        lines(world, "d")[0] == "etcd takes no writes from this node. Critical. 4 of 4 members up."
+    )
     assert typed(world, "d", "mesh status --check")[0] == 1  # There is still no warning.
     for name in "abc":
         world.net.cut("d", name)
-    assert lines(world, "d")[0].endswith("1 of 4 members up. The state of etcd is unknown.")
+    assert lines(world, "d")[0].startswith("Whether etcd takes writes is unknown.")
 
 
 def test_two_other_members_without_a_path_need_attention(world):
     world.remove("c", "d")  # c only blocks d.
     found = lines(world)
-    assert found[0].startswith("Needs attention. 4 of 4 members up.")
+    assert found[0].endswith("Needs attention. 4 of 4 members up.")
     assert "problem: c has no path to d" in found
     assert_one_story(world, "b")
 
@@ -111,7 +117,7 @@ def test_two_other_members_without_a_path_need_attention(world):
 def test_a_blocked_voter_has_a_row_and_leaves_the_tolerance_open(world):
     world.remove("b", "c")
     found = lines(world)
-    assert found[0] == "Needs attention. 3 of 4 members up. etcd serves."
+    assert found[0] == "etcd takes writes. Needs attention. 3 of 4 members up."
     assert found[5].split() == ["c", "blocked", "none", "-", "unknown", "voter"]
 
 
@@ -123,7 +129,7 @@ def test_a_removed_node_says_only_that_it_was_removed(world, has_record):
     world.remove("a", "d")
     assert (world.loaded("d").me is None) == has_record
     found = lines(world, "d")
-    assert found[0] == "Critical. This node was removed from the mesh."
+    assert found[0] == "This node was removed from the mesh. Critical."
     assert found[2] == "critical: this node was removed from the mesh (node-removed)"
     assert not any(line.startswith("recovery") for line in found)
 
@@ -139,7 +145,8 @@ def test_members_that_report_no_paths_have_the_same_rows(world):
 
 @pytest.mark.parametrize("cluster", ClusterState)
 @pytest.mark.parametrize("members", [1, 99])
-def test_every_verdict_fits_in_80_columns(cluster, members):
+def test_every_verdict_fits_in_80_columns(world, cluster, members):
+    found = cli.collect_status(world.host("b"))
     for tolerance in (0, 1, 2) if cluster is ClusterState.SERVING else (None,):
         verdict = Verdict(
             health=Health.WARNING,
@@ -149,7 +156,9 @@ def test_every_verdict_fits_in_80_columns(cluster, members):
             etcd=cluster,
             fault_tolerance=tolerance,
         )
-        assert len(verdict_text(verdict)) <= 80
+        headline = status_text(replace(found, verdict=verdict)).partition("\n\n")[0].splitlines()
+        assert "etcd" in headline[0].partition(".")[0]
+        assert max(map(len, headline)) <= 80
 
 
 @cases(
@@ -187,7 +196,7 @@ def test_color_follows_the_terminal_and_changes_no_text(
     world, stream, options, environment, has_color
 ):
     _, text = shown(world, f"mesh status {options}", stream(), **environment)
-    assert text.startswith("\x1b[32mAll is well.\x1b[0m 4 of 4") == has_color
+    assert text.startswith(f"\x1b[32m{TOLERANT}\x1b[0m \x1b[32mAll is well.\x1b[0m 4") == has_color
     assert COLOR.sub("", text).splitlines() == lines(world)
 
 
@@ -197,11 +206,10 @@ def test_a_warning_is_wrapped_around_its_commands_and_cannot_control_the_termina
     command = f"`keel mesh replace {'x ' * 40}`"
     warning = replace(found.warnings[0], text="\x1b[2J\nAll is well.", remedy=f"run {command} now")
     text = render.colored(cli.status_lines(replace(found, warnings=(warning,), advice=())))
-    assert text.splitlines()[-4:] == [
+    assert text.splitlines()[-3:] == [
         "\x1b[33mwarning:\x1b[0m \\x1b[2J All is well. (etcd-voter-silent)",
-        "  hint: run",
-        f"        {command}",
-        "        now",
+        "  hint: Run this now:",
+        f"      {command.strip('`')}",
     ]
 
 
@@ -220,8 +228,8 @@ def test_watch_redraws_a_terminal_until_ctrl_c(world):
     status, text = watch(world, Typed())
     before, first, second = text.split(CLEAR)
     assert (status, before) == (0, "")
-    assert first.startswith("All is well.")
-    assert second.startswith("Needs attention.")
+    assert first.startswith(f"{TOLERANT} All is well.")
+    assert second.startswith(f"{FRAGILE} Needs attention.")
     assert re.fullmatch("Updated at .*. Press Ctrl-C to stop.", second.splitlines()[1])
 
 
@@ -235,13 +243,13 @@ def test_watch_keeps_the_verdict_on_a_small_terminal(world):
     os.close(writer)
     screen = text.split(CLEAR)[-1].splitlines()
     assert len(screen) == 5
-    assert screen[0].startswith("Needs attention.")
+    assert screen[0].startswith(f"{FRAGILE} Needs attention.")
 
 
 def test_watch_appends_to_a_pipe(world):
     _, text = watch(world, io.StringIO())
     assert "\x1b" not in text
-    assert "\n\nNeeds attention." in text
+    assert f"\n\n{FRAGILE} Needs attention." in text
 
 
 def test_watch_with_json_prints_one_document_for_each_refresh(world):
@@ -303,7 +311,9 @@ def test_a_slow_member_that_has_just_returned_is_up(world):
 @pytest.mark.parametrize("names", ["c", "ac"])
 def test_a_voter_whose_channel_is_silent_leaves_the_tolerance_open(world, names):
     world.net.shut |= set(names)
-    assert lines(world)[0].endswith(f"{4 - len(names)} of 4 members up. etcd serves.")
+    assert (
+        lines(world)[0] == f"etcd takes writes. Needs attention. {4 - len(names)} of 4 members up."
+    )
 
 
 def test_the_row_of_this_node_agrees_with_a_verdict_without_a_leader(world):

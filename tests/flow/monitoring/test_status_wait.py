@@ -4,10 +4,12 @@ from keel.cli import status as cli
 from keel.mesh.monitoring.deciding import readiness
 from keel.mesh.reach.tolerance import LinkKind
 from keel.values.record_types import replace
+from tests.fakes.host import Nat
 from tests.flow.arranged import arranged, given
 from tests.flow.commands import document, typed
 from tests.flow.monitoring.status_kit import formed
 from tests.flow.world import World
+from tests.page.pages_kit import lose
 
 
 @given
@@ -43,10 +45,40 @@ def test_the_wait_ends_when_a_voter_serves_again(world):
     assert (status, 20 <= seconds < 60) == (0, True)
 
 
-def test_a_silent_member_is_a_timeout_even_if_it_runs_no_etcd(world):
+def test_only_a_silent_voter_is_a_timeout(world):
     world.off("d")
+    assert wait(world, "b")[0] == 0
+    world.off("c")
     status, seconds = wait(world, "b")
     assert (status, seconds >= 60) == (4, True)
+
+
+def test_a_member_that_neither_votes_nor_relays_may_be_off(world):
+    spec, url = world.host("a").paths.spec, "https://hc.example/ping"
+    spec.write_text(f"{spec.read_text()}monitor: {{heartbeat: '{url}'}}\n")
+    lose(world, "d")
+    world.net.clock.sleep(300)
+    world.timers("a", seconds=0)
+    found = document(world, "a", "mesh status")[1]
+    assert [(one["code"], one["severity"]) for one in found["warnings"]] == [
+        ("member-down", "warning")
+    ]
+    assert (url, "") in world.net.nodes["a"].alerts.taken
+
+
+def test_a_relay_without_etcd_is_critical_and_awaited(tmp_path):
+    world = World(tmp_path)
+    world.mesh("a", mode="cloud")
+    for name in "bc":
+        world.node(name, nat=Nat.SYMMETRIC)
+        world.admit(name)
+    world.find_paths(seconds=60)
+    document(world, "b", "mesh status")
+    world.off("a")
+    world.find_paths(seconds=60)
+    warnings = document(world, "b", "mesh status")[1]["warnings"]
+    assert [one["severity"] for one in warnings if one["text"].startswith("a is")] == ["critical"]
+    assert wait(world, "b")[0] == 4
 
 
 def test_two_members_without_a_path_are_awaited(world):

@@ -104,5 +104,5 @@ def test_a_node_that_blocks_its_only_other_member_is_not_said_to_be_alone(fresh)
     assert typed(fresh, "b", "network confirm")[0] == 6
     _, out, _ = typed(fresh, "b", "mesh status")
     assert "a is blocked on this node, but is still a member" in out
-    assert out.startswith("Needs attention. 1 of 2 members up.")
+    assert out.startswith("There is no etcd cluster. Needs attention. 1 of 2 members up.")
     assert "\na     blocked  none " in out

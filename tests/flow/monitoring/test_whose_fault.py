@@ -26,7 +26,7 @@ def test_a_clock_that_is_weeks_ahead_explains_the_warnings_about_certificates(wo
     assert text.partition("critical: ")[2].startswith("the clock of this node, b, is 23 days ahead")
     (seen_by_a,) = warned(world, "a")
     assert seen_by_a["text"].startswith("the clock of b is 23 days ahead")
-    assert seen_by_a["remedy"] == f"{RESTART_NTP} on b"
+    assert seen_by_a["remedy"] == f"on b, {RESTART_NTP}"
 
 
 def test_one_other_clock_does_not_explain_an_expiry(world):

@@ -1,5 +1,7 @@
 """The hints of a mesh in which a replacement has begun, and of the machine that was replaced."""
 
+import re
+
 import pytest
 
 from keel.cli.status import collect_status
@@ -106,7 +108,7 @@ def test_the_status_after_a_killed_join_leads_to_the_same_join(tmp_path):
     node.new_life()
     first = typed(world, "x", "mesh status")[1]
     assert first.count("critical:") == 1
-    assert commands(" ".join(first.split()))[0] == "mesh join"
+    assert re.findall("(?m)^ +keel (mesh .*)", first)[0] == "mesh join"
     run(world, "x", line)
     assert_whole(world, "abcx", "abcx")
 
@@ -148,9 +150,7 @@ def test_two_replaced_machines_that_reach_each_other_are_warned_too(tmp_path):
     for name in "ab":
         world.boot(name)
     world.timers(*"ab", seconds=400, rounds=2)
-    assert (
-        "splits the mesh" in hint_of(world, "a", "member-down").partition("`keel mesh replace")[0]
-    )
+    assert "split the mesh" in hint_of(world, "a", "member-down").partition("`keel mesh replace")[0]
 
 
 def test_name_twice_leads_to_replace_while_both_machines_run(tmp_path):
@@ -193,9 +193,9 @@ def test_a_replaced_machine_is_first_sent_to_the_other_members(tmp_path):
     for code in ("all-silent", "etcd-no-quorum"):
         hint = hint_of(world, "a", code)
         assert commands(hint)[:3] == ["mesh status --long", "mesh invite", "mesh join"]
-        assert "splits the mesh" in hint.partition("`keel mesh replace")[0]
+        assert "split the mesh" in hint.partition("`keel mesh replace")[0]
     _, plan = document(world, "a", f"mesh replace b c --key {key(world)} --dry-run")
-    assert any("splits the mesh" in " ".join(caution.split()) for caution in plan["cautions"])
+    assert any("split the mesh" in " ".join(caution.split()) for caution in plan["cautions"])
 
 
 def test_no_invite_is_advised_while_the_new_machine_is_a_learner(tmp_path):

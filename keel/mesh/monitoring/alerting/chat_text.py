@@ -18,6 +18,7 @@ from keel.mesh.monitoring.alerting.alert_records import Event
 from keel.mesh.monitoring.alerting.notices import Notice
 from keel.mesh.monitoring.problems.problem import Severity
 from keel.ports.alerts import News
+from keel.text import hint_steps
 
 MAX_BODY_BYTES = 1800  # leaves room for the title and the code block
 MAX_LINE_BYTES = 800  # The first alert and its hint always fit.
@@ -72,10 +73,10 @@ def _with_hint(notice: Notice) -> str:
     """A hint is never cut, because half a command or half a condition could do harm."""
     if not notice.hint:
         return _line(notice.text)
-    hint = _harmless(notice.hint)
+    hint = "\n".join(map(_harmless, hint_steps.lines(notice.hint)))
     if _size(hint) > MAX_LINE_BYTES:
-        hint = "run 'keel mesh status'"
-    return f"{_line(notice.text)}\nhint: {hint}"
+        hint = "\n".join(hint_steps.lines("run `keel mesh status`"))
+    return f"{_line(notice.text)}\n{hint}"
 
 
 def _line(text: str) -> str:

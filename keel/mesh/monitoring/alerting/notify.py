@@ -68,12 +68,14 @@ from keel.spec.model import (
     Spec,
     WebhookChannel,
 )
+from keel.text import hint_steps
 from keel.values.record_types import replace
 
 STATUS_INTERVAL_SECONDS = 60.0
 """The minimum time between two checks. Each check pings all members, and passes can be frequent."""
 QUIET_INTERVAL_SECONDS = 240.0
 """The minimum while no alert is open and no step fails. It is just below the timer's period."""
+MAIL_COLUMNS = 76
 SEND_SECONDS = 30.0
 SERVING = (verdict.ClusterState.SERVING, verdict.ClusterState.HAS_LEADER)
 REMEDY = "check monitor.channels in the spec, then run `keel mesh etcd alert --test`"
@@ -123,7 +125,9 @@ def raise_alerts(state: State, failures: Failures) -> StepResult:
         if alerts != before:
             store.save_anyway(host, host.paths.alerts, alerts)
     for notice in for_people(notices):
-        host.console.say(f"alert: {_with_hint(notice, separator='; ')}")
+        host.console.say(
+            f"alert: {notice.text}" + (f"; hint: {notice.hint}" if notice.hint else "")
+        )
     is_well = seen is not None and seen.health is not verdict.Health.CRITICAL
     heartbeat.note_verdict(host, state.spec, is_well=is_well)
     unit_failed = False
@@ -156,8 +160,9 @@ def _refuse_if_unsent(
         raise Refused(NOT_SENT, f"{text}: {first.text}", REMEDY)
 
 
-def _with_hint(notice: Notice, *, separator: str) -> str:
-    return f"{notice.text}{separator}hint: {notice.hint}" if notice.hint else notice.text
+def _for_mail(notice: Notice) -> str:
+    hint = hint_steps.lines(notice.hint, MAIL_COLUMNS, label="  hint:")
+    return "\n".join((notice.text, *hint))
 
 
 def _without_outdated(host: Host, failures: Failures) -> Failures:
@@ -361,7 +366,7 @@ def _send(
             subject = f"keel on {node.name}: {shown[0].text}"
             if len(shown) > 1:
                 subject += f" and {len(shown) - 1} more"
-            text = "\n\n".join(_with_hint(notice, separator="\n  ") for notice in shown)
+            text = "\n\n".join(map(_for_mail, shown))
             host.alerts.mail(to, subject, text, timeout_seconds=SEND_SECONDS)
         case CommandTarget(argv=argv):
             host.alerts.command(argv, _document(node, notices, now), timeout_seconds=SEND_SECONDS)

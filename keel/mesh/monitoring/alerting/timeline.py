@@ -68,7 +68,7 @@ def lines(histories: Mapping[str, History]) -> Iterator[Line]:
     seen = [one for one in seen if one.episode.code not in (NOT_RUNNING, FORMED)]
     yield from _unseen_outages(histories, seen)
     outages = _grouped((one for one in seen if one.episode.code in SILENCE), _is_same_outage)
-    yield from _outage_lines(outages, histories.keys())
+    yield from _outage_lines(outages, histories)
     for event in _grouped(
         (one for one in seen if one.episode.code not in SILENCE), _is_same_problem
     ):
@@ -77,18 +77,44 @@ def lines(histories: Mapping[str, History]) -> Iterator[Line]:
 
 
 def _outage_lines(
-    outages: Sequence[Sequence[_Seen]], responding: Collection[str]
+    outages: Sequence[Sequence[_Seen]], histories: Mapping[str, History]
 ) -> Iterator[Line]:
     judged = []
     for event in outages:
-        side = _missing_side(event, responding)
-        text = _outage_text(event, side, responding)
+        side = _missing_side(event, histories.keys())
+        if _is_one_sided(event, side, histories):
+            yield _line(event, _lack_of_contact(event, side))
+            continue
+        text = _outage_text(event, side)
         if cut_off := _also_cut_off(event, side):
-            text += f", and {_outage_text(event, cut_off, responding)}"
+            text += f", and {_outage_text(event, cut_off)}"
         judged.append((event, side | cut_off, text))
     stops = [one for event, missing, _ in judged for one in _stops(event, missing)]
     for event, missing, text in judged:
         yield _line(event, text + (_effect(event, missing, stops) if missing else ""))
+
+
+def _is_one_sided(
+    event: Sequence[_Seen], missing: frozenset[str], histories: Mapping[str, History]
+) -> bool:
+    """Whether the witnesses may have been cut off themselves, too briefly for others to notice."""
+    witnesses = {one.by for one in event}
+    if not missing or missing & witnesses or len(witnesses) >= max(2, len(missing)):
+        return False
+    begin, end = event[0].episode.since, _end(event)
+    off = (one for one in downtimes(histories) if begin < one.end and (not end or one.begin < end))
+    return not missing <= frozenset().union(*(one.names for one in off))
+
+
+def _lack_of_contact(event: Sequence[_Seen], missing: frozenset[str]) -> str:
+    witnesses = {one.by for one in event}
+    present = "has" if len(witnesses) == 1 else "have"
+    verb = present if _end(event) is None else "had"
+    text = f"{join_names(witnesses)} {verb} no contact with {join_names(missing)}"
+    if stops := _stops(event, missing):
+        verb = "has" if _end(stops) is None else "had"
+        return f"{text}; etcd {verb} no leader on {join_names({one.by for one in stops})}"
+    return text + _effect(event, missing, ())
 
 
 def downtimes(histories: Mapping[str, History]) -> list[Downtime]:
@@ -197,9 +223,7 @@ def _subjects(event: Sequence[_Seen], *codes: Code) -> dict[str, frozenset[str]]
     return named
 
 
-def _outage_text(
-    event: Sequence[_Seen], missing: frozenset[str], responding: Collection[str]
-) -> str:
+def _outage_text(event: Sequence[_Seen], missing: frozenset[str]) -> str:
     is_over = _end(event) is not None
     has = "had" if is_over else "has"
     witnesses = {one.by for one in event}
@@ -214,8 +238,6 @@ def _outage_text(
         silent = _subjects(event, Code.MEMBER_DOWN)
         others = {name for by in missing for name in silent.get(by, ())} - missing
         return f"{who} {verb} running, but cut off from {join_names(others) or 'the other members'}"
-    if is_plural and len(witnesses) == 1 and missing.isdisjoint(responding):
-        return f"{join_names(witnesses)} {has} no contact with {names}"
     return f"{who} {verb} {'offline' if is_site else 'down'}"
 
 

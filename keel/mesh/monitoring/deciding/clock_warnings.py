@@ -5,11 +5,11 @@ from datetime import timedelta
 
 from keel.mesh.membership.majority import is_majority
 from keel.mesh.monitoring.deciding.mesh_report import MemberReport, MeshReport
-from keel.mesh.monitoring.deciding.silent_members import duration
 from keel.mesh.monitoring.problems.catalog import warn
 from keel.mesh.monitoring.problems.codes import Code
 from keel.mesh.monitoring.problems.problem import Problem
 from keel.mesh.node import clock_skew
+from keel.text.durations import duration
 from keel.values.record_types import replace
 
 CLOCK_LIMIT = timedelta(seconds=60)
@@ -59,4 +59,4 @@ def _describe(offset: timedelta) -> str:
 
 
 def _remedy(name: str) -> str:
-    return f"{clock_skew.RESTART_NTP} on {name}"
+    return f"on {name}, {clock_skew.RESTART_NTP}"

@@ -107,7 +107,7 @@ TABLE = (
         {*NEED_MEMBERS, Code.NAME_TWICE, Code.ROTATION_WAITS},
         Situation.is_down,
         members.start_or_replace,
-        members.likely_outage,
+        members.likely_loss,
     ),
     Row(NEED_MEMBERS, Situation.reached_by_others, members.look_there),
     Row({Code.ETCD_WAITS}, Situation.awaits_stopped_etcd, etcd.look_at_voters),

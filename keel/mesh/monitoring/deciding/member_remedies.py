@@ -23,7 +23,7 @@ TEND = "keel mesh etcd tend"
 LEAVE = "keel mesh leave"
 FINISH = "to finish the replacement"
 FURTHER_STEPS = "and follow the steps that it prints"
-DO_NOT_SPLIT = "do not replace members that are running, because that splits the mesh"
+DO_NOT_SPLIT = "make sure that no member is running out of reach, because that would split the mesh"
 
 # --- steps that several remedies share
 
@@ -49,11 +49,10 @@ def replace_if_lost(seen: Situation, also: Collection[SigningKey] = ()) -> Remed
     if not lost:
         return Remedy()
     why = FINISH if all(map(seen.successor, lost)) else ""
-    return Remedy.of(
-        # If most members seem down, they may instead be running, and have replaced this node.
-        DO_NOT_SPLIT if seen.are_most_down() else "",
-        when(Case.LOST, seen.names(lost), replace_members(seen, lost | seen.removed_voters(), why)),
-    )
+    # The members that seem down may instead have replaced this node, or others may run beside them.
+    caution = DO_NOT_SPLIT if seen.are_most_down() or _may_be_outdated(seen) else ""
+    replacement = replace_members(seen, lost | seen.removed_voters(), why)
+    return when(Case.LOST, seen.names(lost), caution, replacement)
 
 
 def replace_if_keys_are_old(seen: Situation) -> Remedy:
@@ -256,7 +255,7 @@ def examine_there(seen: Situation) -> Remedy:
 
 def look_there(seen: Situation) -> Remedy:
     name = seen.reached_by_others()[0].member.display
-    return Remedy.of(f"{name} is probably running. Run `keel mesh status` on {name}")
+    return Remedy.of(f"run `keel mesh status` on {name}, which is probably running")
 
 
 def reconnect(seen: Situation) -> Remedy:
@@ -284,7 +283,7 @@ def replace_removed_relay(seen: Situation) -> Remedy:
         command = commands.remove(view, key, ("--stolen", *commands.KEY_OPTION), confirm=True)
         steps.append(when(Case.STOLEN, seen.names([key]), run(command, on=Place.EVERY_OTHER)))
     return Remedy.of(
-        f"{names} may be running, so do not replace {names}" if view.recovery_key else "",
+        f"do not replace {names}, which may be running" if view.recovery_key else "",
         *steps,
         # The relay's successor may be among the members that are down.
         start_or_replace(seen)
@@ -297,7 +296,7 @@ def bring_relay_back(seen: Situation) -> Remedy:
     names = join_names(one.member.display for one in seen.concerned() if one in seen.stranded())
     relays = seen.names([key for key in seen.lost_relays() if seen.node.view.by_key(key)])
     return Remedy.of(
-        f"{names} may be running, so do not replace {names}",
+        f"do not replace {names}, which may be running",
         f"bring {join_names(relays)} back online",
         _rejoin_if_outdated() if seen.warning.code == Code.ALL_SILENT else "",
         replace_if_lost(seen),
@@ -305,24 +304,29 @@ def bring_relay_back(seen: Situation) -> Remedy:
 
 
 def start_or_replace(seen: Situation) -> Remedy:
-    """Advise checking the members that are down, and replacing them if they are lost.
+    """Advise checking the members that are down, and replacing them if they are lost."""
+    rare = _rejoin_if_outdated(seen.long_silent()) if _may_be_outdated(seen) else Remedy()
+    return Remedy.of(_bring_back(seen), rare, replace_if_lost(seen))
 
-    Those members may instead have removed this node while it was offline. Nodes that were removed
-    together still reach each other, so only two signs remain. Usually their etcd has no leader. If
-    they were most voters of a cluster that a reset has replaced, they do elect a leader, and the
-    only sign is a member from which no packet has arrived since the boot.
-    """
-    long_silent = seen.long_silent()
-    is_unheard = any(one.silent_seconds is None for one in seen.down())
-    may_be_outdated = long_silent and (is_unheard or not seen.etcd.known.leader)
+
+def _bring_back(seen: Situation) -> Remedy:
     is_rotation = seen.warning.code == Code.ROTATION_WAITS  # It can wait for a running member too.
     return Remedy.of(
         "run `keel mesh etcd rotate-ca` to see the reason" if is_rotation else "",
         _first_checks(seen),
         if_moved(seen.mesh) if seen.is_alone() else "",
-        _rejoin_if_outdated(long_silent) if may_be_outdated else "",
-        replace_if_lost(seen),
     )
+
+
+def _may_be_outdated(seen: Situation) -> bool:
+    """Whether the silent members may have removed this node while it was offline.
+
+    Nodes that were removed together still reach each other, so only two signs remain. Usually their
+    etcd has no leader. If they were most voters of a cluster that a reset has replaced, they do
+    elect a leader, and the only sign is a member from which no packet has arrived since the boot.
+    """
+    is_unheard = any(one.silent_seconds is None for one in seen.down())
+    return bool(seen.long_silent()) and (is_unheard or not seen.etcd.known.leader)
 
 
 def _first_checks(seen: Situation) -> str:
@@ -337,6 +341,12 @@ def likely_outage(seen: Situation) -> str:
     return silent_members.OWN_NETWORK_FIRST if seen.mesh.cut_off and not seen.cut_off() else ""
 
 
+def likely_loss(seen: Situation) -> str:
+    """The replacement has a caution in place of the rare case that this node was removed."""
+    without_rare = Remedy.of(_bring_back(seen), replace_if_lost(seen))
+    return likely_outage(seen) or (str(without_rare) if _may_be_outdated(seen) else "")
+
+
 def repair_name(seen: Situation) -> Remedy:
     """A record of dynamic DNS also expires if its machine is dead."""
     name = seen.warning.subject
@@ -349,7 +359,7 @@ def likely_name(seen: Situation) -> str:
     name = seen.warning.subject
     return (
         f"check this node's name server, and that {name} is running and updates its DNS record."
-        " `keel mesh resolve` repeats the lookup"
+        " Then run `keel mesh resolve` to repeat the lookup"
     )
 
 

@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 from datetime import datetime, timedelta
 from functools import cached_property
+from itertools import combinations
 
 from msgspec import Struct
 
@@ -96,6 +97,13 @@ class MeshReport(Struct, frozen=True, kw_only=True, dict=True):
         """Whether several members exist and all are down. The fault is then probably local."""
         down = sum(other.state is liveness.Liveness.DOWN for other in self.members)
         return down == len(self.members) > 1
+
+    @property
+    def lacks_path(self) -> bool:
+        """Whether two other members that are up have no path to each other."""
+        up = [one.member.key for one in self.members if one.state is liveness.Liveness.UP]
+        links = (self.topology.link(*two) for two in combinations(up, 2))
+        return any(link.kind is tolerance.LinkKind.NONE for link in links)
 
     @cached_property
     def witnesses(self) -> Mapping[SigningKey, list[str]]:

@@ -12,14 +12,17 @@ from keel.mesh.reach.tolerance import LinkKind
 
 def awaited(status: Status) -> str | None:
     """Return the first thing that the mesh lacks, or None if the mesh is ready."""
-    for row in status.overview:
-        if row.state is not MemberState.UP:
-            return f"{row.name} to be up"
-    for path in status.paths:
-        if path.path is LinkKind.NONE:
-            return f"a path between {' and '.join(path.between)}"
     capable = {member.name for member in status.members if member.capable}
     capable |= {row.name for row in status.overview if row.is_self and status.node.capable}
+    up = {row.name for row in status.overview if row.state is MemberState.UP}
+    for row in status.overview:
+        # A member beside the cluster may be off. If it relays, other members or paths are missing.
+        may_be_off = row.name not in capable and not row.is_self and bool(capable)
+        if row.name not in up and not may_be_off:
+            return f"{row.name} to be up"
+    for path in status.paths:
+        if path.path is LinkKind.NONE and up.issuperset(path.between):
+            return f"a path between {' and '.join(path.between)}"
     if status.verdict.etcd is ClusterState.NONE and len(capable) < BOOTSTRAP_SIZE:
         return None
     for row in status.overview:

@@ -9,7 +9,8 @@ from keel.mesh.monitoring.deciding.liveness import Liveness
 from keel.mesh.monitoring.deciding.mesh_report import MemberReport, MeshReport
 from keel.mesh.monitoring.problems.catalog import warn
 from keel.mesh.monitoring.problems.codes import Code
-from keel.mesh.monitoring.problems.problem import Problem
+from keel.mesh.monitoring.problems.problem import Problem, Severity
+from keel.text.durations import duration
 from keel.values.record_types import replace
 from keel.values.types import split_host_name
 
@@ -31,7 +32,7 @@ def all_silent(mesh: MeshReport, now: datetime) -> Iterator[Problem]:
         return
     ages = [report.silent_seconds for report in mesh.members if report.silent_seconds is not None]
     if all(map(is_long_silent, mesh.members)):
-        detail = f"for {min(ages) / 60:.0f} minutes" if ages else "since the interface came up"
+        detail = f"for {duration(min(ages))}" if ages else "since the interface came up"
         warning = warn(Code.ALL_SILENT, subject=mesh.node.name, detail=detail)
         yield replace(warning, since=site_outage.last_packet(mesh.members, now))
 
@@ -73,7 +74,18 @@ def warning_about(mesh: MeshReport, report: MemberReport, now: datetime) -> Prob
         warning = replace(warning, since=now - timedelta(seconds=report.silent_seconds))
     if why := unreachable.why(mesh, report):
         warning = replace(warning, text=f"{name} is unreachable: {why}")
-    return warning
+    return warning if _is_needed(mesh, report) else replace(warning, severity=Severity.WARNING)
+
+
+def _is_needed(mesh: MeshReport, report: MemberReport) -> bool:
+    """Whether the member may vote, or may be a relay that others miss.
+
+    In a mesh without etcd, no member counts less than another.
+    """
+    if report.member.capable or not any(one.capable for one in mesh.node.view.members):
+        return True
+    is_relay = any(report in unreachable.needed_for(mesh, other) for other in mesh.members)
+    return is_relay or mesh.lacks_path
 
 
 def first_checks(mesh: MeshReport, reports: Sequence[MemberReport]) -> str:
@@ -102,19 +114,12 @@ def _describe_silence(report: MemberReport) -> str:
     if at_most is None:
         return "it did not respond, and the time of its last packet is unknown"
     if round(at_most) == round(at_least):
-        age = f"{at_least:.0f} s"
+        age = duration(at_least)
     elif round(at_least) == 0:
-        age = f"up to {at_most:.0f} s"
+        age = f"up to {duration(at_most)}"
     else:
-        age = f"between {at_least:.0f} and {at_most:.0f} s"
+        age = f"between {duration(at_least)} and {duration(at_most)}"
     return f"it did not respond, and its last packet arrived {age} ago"
-
-
-def duration(seconds: float) -> str:
-    for unit, length in (("days", 86400), ("hours", 3600)):
-        if seconds >= 2 * length:
-            return f"{seconds / length:.0f} {unit}"
-    return f"{seconds:.0f} s"
 
 
 def checks_for_no_answer(report: MemberReport, now: datetime) -> str:

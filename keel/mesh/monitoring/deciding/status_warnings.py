@@ -78,7 +78,9 @@ def mesh_warnings(spec: Spec, mesh: MeshReport, now: datetime) -> list[Problem]:
         found.append(
             warn(Code.WIREGUARD_KEY_TWICE, subject=node.name, detail=detail, reason=COPIED_KEY)
         )
-    if mesh.device is not None and not mesh.units.listens:
+    if mesh.units.is_held:
+        found.append(warn(Code.PACKAGE_UNFINISHED))
+    elif mesh.device is not None and not mesh.units.listens:
         found.append(warn(Code.CHANNEL_DOWN))
     for unit, why in mesh.failing_services.items():
         found.append(warn(Code.CHANNEL_FAILS, subject=unit, detail=why, remedy=owner_remedy(why)))

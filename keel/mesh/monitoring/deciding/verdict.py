@@ -6,7 +6,6 @@ voters still have a quorum, and a node without etcd does not know the fault tole
 
 from collections.abc import Collection, Sequence
 from enum import StrEnum
-from itertools import combinations
 from typing import Literal
 
 from msgspec import Struct
@@ -16,7 +15,6 @@ from keel.mesh.membership.members import Member, join_names
 from keel.mesh.monitoring.deciding import site_outage, unreachable
 from keel.mesh.monitoring.deciding.etcd_report import ClusterPhase, EtcdReport, Role
 from keel.mesh.monitoring.deciding.etcd_warnings import HIDING_CAUSES
-from keel.mesh.monitoring.deciding.liveness import Liveness
 from keel.mesh.monitoring.deciding.mesh_report import MemberReport, MeshReport, fault_tolerance
 from keel.mesh.monitoring.deciding.path_warnings import relay_name
 from keel.mesh.monitoring.problems.catalog import ALARMS
@@ -107,12 +105,12 @@ _HEALTH_TEXTS = {
 }
 _CLUSTER_TEXTS = {
     ClusterState.NONE: "There is no etcd cluster.",
-    ClusterState.STARTING: "etcd is starting.",
-    ClusterState.SERVING: "etcd serves.",
+    ClusterState.STARTING: "etcd takes no writes yet.",
+    ClusterState.SERVING: "etcd takes writes.",
     ClusterState.ALARM: "etcd rejects writes.",
-    ClusterState.HAS_LEADER: "etcd has a leader.",
-    ClusterState.NO_LEADER: "This node sees no etcd leader.",
-    ClusterState.UNKNOWN: "The state of etcd is unknown.",
+    ClusterState.HAS_LEADER: "etcd has a leader to take writes.",
+    ClusterState.NO_LEADER: "etcd takes no writes from this node.",
+    ClusterState.UNKNOWN: "Whether etcd takes writes is unknown.",
 }
 _ETCD_STATES = {
     Role.NONE: EtcdState.NONE,
@@ -123,9 +121,16 @@ _ETCD_STATES = {
 }
 
 
-def verdict_text(verdict: Verdict) -> str:
-    """Return the verdict as one line, which fits in 80 columns."""
-    return f"{health_text(verdict)} {facts_text(verdict)}"
+def etcd_text(verdict: Verdict) -> str:
+    """Return the headline's first sentence, which says whether etcd takes writes."""
+    count = verdict.fault_tolerance
+    if verdict.removed:
+        return "This node was removed from the mesh."
+    if count is None or verdict.members == 1:
+        return _CLUSTER_TEXTS[verdict.etcd]
+    if count == 0:
+        return "etcd takes writes, but tolerates no failure."
+    return f"etcd takes writes and tolerates {count} {'failures' if count > 1 else 'failure'}."
 
 
 def health_text(verdict: Verdict) -> str:
@@ -141,19 +146,12 @@ def _is_fragile(verdict: Verdict) -> bool:
     return verdict.health is Health.OK and verdict.fault_tolerance == 0 and verdict.members > 1
 
 
-def facts_text(verdict: Verdict) -> str:
+def members_text(verdict: Verdict) -> str:
     if verdict.removed:
-        return "This node was removed from the mesh."
-    members = f"{verdict.members_up} of {verdict.members} members up."
+        return ""
     if verdict.members == 1:
-        members = "This node is the only member."
-    count = verdict.fault_tolerance
-    if count is None or verdict.members == 1:
-        return f"{members} {_CLUSTER_TEXTS[verdict.etcd]}"
-    if _is_fragile(verdict):
-        return f"{members} etcd serves, but tolerates no failure."
-    failures = f"{count} failures" if count > 1 else f"{count or 'no'} failure"
-    return f"{members} etcd serves and tolerates {failures}."
+        return "This node is the only member."
+    return f"{verdict.members_up} of {verdict.members} members up."
 
 
 def judge(
@@ -196,12 +194,10 @@ def _health(
     is_critical = any(warning.severity is Severity.CRITICAL for warning in warnings)
     if is_critical or cluster is ClusterState.NO_LEADER:
         return Health.CRITICAL
-    up = [report.member.key for report in mesh.members if report.state is Liveness.UP]
-    lacks_path = any(mesh.topology.link(*two).kind is LinkKind.NONE for two in combinations(up, 2))
     is_reported = any(report.critical or report.refused for report in mesh.members)
     if (
         warnings
-        or lacks_path
+        or mesh.lacks_path
         or is_reported
         or any(row.etcd is EtcdState.NOT_SERVING for row in rows)
     ):

@@ -8,7 +8,7 @@ from collections.abc import Iterable
 
 from keel.mesh.channel import broadcast
 from keel.mesh.node.store import Node
-from keel.mesh.node.unit_states import OwnUnits
+from keel.mesh.node.unit_states import SKIPPED, OwnUnits
 from keel.places.unit_names import CHANNEL_UNIT, PASSES_SOCKET, PASSES_UNIT
 from keel.ports import Host, UnitState
 from keel.results import rule_names
@@ -24,7 +24,7 @@ EXIT_FOLLOWS = ("keel: error: ", "Failed to set up ", "Failed at step ", "Main p
 
 def faults(host: Host, node: Node, units: OwnUnits) -> dict[str, str]:
     """Return the services that do not serve, each with the reason."""
-    if node.is_removed:
+    if node.is_removed or units.is_held or units.wrong.get(CHANNEL_UNIT) == SKIPPED:
         return {}
     if why := _ask_channel(host, node, units.states[CHANNEL_UNIT]):
         return {CHANNEL_UNIT: why}
@@ -64,7 +64,10 @@ def _ask_worker(host: Host, units: OwnUnits) -> str | None:
 
 
 def _why_exited(host: Host, unit: str) -> str | None:
-    failure = host.units.last_failure(unit) if host.units.state(unit).restarts else None
+    state = host.units.state(unit)
+    if state.is_skipped:
+        return f"it {SKIPPED}"
+    failure = host.units.last_failure(unit) if state.restarts else None
     lines = host.units.output_of(unit, failure.invocation_id) if failure else ()
     return _quote(lines, EXIT_FOLLOWS)
 

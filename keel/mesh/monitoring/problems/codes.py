@@ -35,6 +35,7 @@ class Code(StrEnum):
     MODE_KEPT = "mode-kept"
     NAME_TWICE = "name-twice"
     NODE_REMOVED = "node-removed"
+    PACKAGE_UNFINISHED = "package-unfinished"
     PATH_MTU = "path-mtu"
     REGISTRAR_FAILS = "registrar-fails"
     SERVICE_PORTS_DIFFER = "service-ports-differ"

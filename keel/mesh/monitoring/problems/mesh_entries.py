@@ -6,7 +6,7 @@ from keel.mesh.monitoring.problems.codes import BLOCKED_TRAFFIC, SILENT_MEMBER, 
 from keel.mesh.monitoring.problems.links import Links, When, always
 from keel.mesh.monitoring.problems.problem import AT_ONCE, Entry, Scope, Topic, critical, warning
 from keel.mesh.node.clock_skew import RESTART_NTP
-from keel.mesh.node.unit_states import RESTART_SERVICES
+from keel.mesh.node.unit_states import FINISH_INSTALLATION, HELD, RESTART_SERVICES
 from keel.mesh.wireguard.wg_config import FULL_PACKET
 from keel.ports import CHANNEL_PORT
 from keel.spec.model import MIN_MTU
@@ -182,6 +182,7 @@ ENTRIES: Mapping[Code, Entry] = {
         topic=Topic.SETUP,
         explained_by={Code.JOIN_UNCONFIRMED: When.ALWAYS},
     ),
+    Code.PACKAGE_UNFINISHED: critical(HELD, FINISH_INSTALLATION, topic=Topic.UNITS),
     Code.CHANNEL_DOWN: critical(
         "keel-channel.socket is not listening, so other members cannot send requests to this node",
         "run `keel mesh sync` to start the socket. If that fails, run `ss -ltnp` to find the"

@@ -17,7 +17,6 @@ AT_ONCE = timedelta(0)
 """The delay for a problem that cannot result from a restart."""
 TOGETHER = timedelta(minutes=3)
 """The members sample once a minute, so they notice one event up to this far apart."""
-OTHER_CASES = "For other cases, such as a lost machine, run `keel mesh status --long`"
 
 
 class Severity(StrEnum):
@@ -119,7 +118,11 @@ class Problem(Struct, frozen=True, kw_only=True):
     @property
     def hint(self) -> str:
         """What a display shows of the remedy."""
-        return f"{self.likely}. {OTHER_CASES}" if self.likely else self.remedy
+        if not self.likely:
+            return self.remedy
+        covers_loss = any(step.command in self.likely for step in self.next if step.only_if)
+        example = "" if covers_loss else ", such as a lost machine"
+        return f"{self.likely}. For other cases{example}, run `keel mesh status --long`"
 
     @property
     def is_advice(self) -> bool:
