@@ -42,8 +42,11 @@ NO_UNITS = (
 """The destinations of the files in SOURCES that are not units."""
 APT_SETTINGS = {
     Path("etc/apt/preferences.d/keel-etcd-local"): "apt-preferences",
-    Path("etc/apt/apt.conf.d/52keel-etcd-local"): "unattended-upgrades",
+    Path("etc/unattended-upgrades/plugins/keel-etcd-local.py"): "unattended-upgrades-plugin",
+    # Debian 12's unattended-upgrades loads no plugins, so this name sorts after the usual ones.
+    Path("etc/apt/apt.conf.d/zz-keel-etcd-local"): "unattended-upgrades",
 }
+FORMER_SETTINGS = Path("etc/apt/apt.conf.d/52keel-etcd-local")
 OTHER_SETTINGS = {Path("etc/needrestart/conf.d/keel-local.conf"): "needrestart"}
 FOR_ETCD = (ETCD_CONDITION, *APT_SETTINGS)
 SHARE = LOCAL / "share"
@@ -206,7 +209,7 @@ class LocalInstallation:
         units, programs = (self._files.names(self._root / place) for place in (UNITS, LIBEXEC))
         yield from (UNITS / name for name in units if self._is_own_unit(name))
         yield from filter(self._is_launcher, (LIBEXEC / name for name in programs))
-        fixed = (UNFINISHED, *NO_UNITS, *APT_SETTINGS, *OTHER_SETTINGS)
+        fixed = (UNFINISHED, *NO_UNITS, *APT_SETTINGS, *OTHER_SETTINGS, FORMER_SETTINGS)
         yield from (place for place in fixed if self._files.exists(self._root / place))
 
     def _is_own_unit(self, unit: str) -> bool:

@@ -23,6 +23,7 @@ Each layer is named by a hash of its recipe.
     managed     on appliance: what Ansible needs on a server; installed from the layer's `repo/`
     firewalld   on appliance: the firewall; a scenario installs it from the layer's `repo/`
     qrencode    on appliance: the QR code for a guest's phone; installed from the layer's `repo/`
+    unattended  on appliance: unattended-upgrades; installed from the layer's `repo/`
     laptop      on bare: ansible-core, age and SSH, and no keel (netns.steps.laptop)
     linter      on laptop: ansible-lint
     engines     on appliance: podman, Docker and Compose (netns.steps.engines)
@@ -178,6 +179,7 @@ BANS = Recipe(name="bans", parent=APPLIANCE, packages=("sshguard", "fail2ban"))
 DNSMASQ = Recipe(name="dnsmasq", parent=APPLIANCE, packages=("dnsmasq",))
 MANAGED = Recipe(name="managed", parent=APPLIANCE, packages=("python3-apt", "sudo"))
 FIREWALLD = Recipe(name="firewalld", parent=APPLIANCE, packages=("firewalld",))
+UNATTENDED = Recipe(name="unattended", parent=APPLIANCE, packages=("unattended-upgrades",))
 QRENCODE = Recipe(name="qrencode", parent=APPLIANCE, packages=("qrencode",))
 LAPTOP = Recipe(name="laptop", parent=BARE, packages=("ansible-core", "age", "openssh-client"))
 LINTER = Recipe(name="linter", parent=LAPTOP, packages=("ansible-lint",))
@@ -268,7 +270,7 @@ _ALL = (
     *(BOOKWORM, TESTING, PLAIN, VECTOR, NEXT_DATABASE, QRENCODE, NEXT),
     *(BARE, APPLIANCE, TEST, BUILD, MAIL, PATRONI, UFW, NEBULA, VENV, GUEST, NEWER, OLDER),
     *(MANAGED, FIREWALLD, LAPTOP, LINTER, MONITORING, DATABASE, S3, ENGINES, OLD_ANSIBLE),
-    *(CLIENTS, UML, BANS, DNSMASQ, ETCD3GW),
+    *(CLIENTS, UML, BANS, DNSMASQ, ETCD3GW, UNATTENDED),
 )
 RECIPES = {one.name: one for one in _ALL}
 

@@ -1,6 +1,7 @@
 """keel runs from a virtual environment, on servers without its packages. Three nodes form a mesh
 and an etcd cluster, which survives a reboot. One member is upgraded, and moves to the packages
-after its Python has changed. `keel mesh leave` removes all that keel installed."""
+after its Python has changed. Unattended upgrades skip etcd in both installations. `keel mesh leave`
+removes all that keel installed."""
 
 import itertools
 
@@ -10,11 +11,12 @@ from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import names
 from netns.scenario import Report
-from netns.steps import etcdcluster, hints, mesh, repository, uninstall
+from netns.steps import etcdcluster, hints, mesh, repository, unattended, uninstall
 
 NAME = "virtualenv"
 LINK = "0ms,0ms,0%"
 IMAGE = "venv"
+LAYERS = unattended.LAYERS
 
 A, B, C = names(3)
 LINK_TO_DISK = """\
@@ -24,7 +26,8 @@ for state in keel keel-etcd; do
 done
 """
 INSTALLED = """\
-find /usr/local /etc/systemd /etc/apt /etc/needrestart -name '*keel*' ! -path /usr/local/bin/keel
+find /usr/local /etc/systemd /etc/apt /etc/needrestart /etc/unattended-upgrades \\
+    -name '*keel*' ! -path /usr/local/bin/keel
 """
 NEXT_PYTHON = "mv /opt/keel/lib/python3.13 /opt/keel/lib/python3.11"
 """The environment's libraries are now where an earlier Python had them."""
@@ -47,7 +50,9 @@ def run(lab: Lab, report: Report) -> None:
     mesh.wait_until_whole(lab, everyone)
     report.note("with its state on a data disk, b is a voter again after a reboot")
     upgrade_with_pip(lab, report)
+    unattended.skips_etcd_and_postgresql(lab, report, A, "pip")
     change_to_packages(lab, report)
+    unattended.skips_etcd_and_postgresql(lab, report, A, "the packages")
     leave(lab, report)
 
 

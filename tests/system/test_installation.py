@@ -180,10 +180,19 @@ def test_the_settings_and_the_help_of_the_packages_are_installed(machine):
     machine.installation.complete(etcd=True)
     texts = machine.laid().values()
     debian = REPOSITORY / "debian"
-    for source in (*(debian / "overlay/apt").iterdir(), debian / "needrestart/keel.conf"):
+    others = (debian / "overlay/keel-etcd.py", debian / "needrestart/keel.conf")
+    for source in (*(debian / "overlay/apt").iterdir(), *others):
         assert NOTICE + source.read_text() in texts
     assert set(manual.everything().values()) <= set(texts)
     assert "usr/local/share/man/man8/keel.8" in machine.laid()
+
+
+def test_an_upgrade_removes_the_settings_under_their_former_name(machine):
+    machine.installation.complete(etcd=True)
+    former = machine.root / "etc/apt/apt.conf.d/52keel-etcd-local"
+    former.write_text(NOTICE)
+    machine.installation.complete(etcd=True)
+    assert not former.exists()
 
 
 def install_package(machine):
