@@ -33,6 +33,23 @@ groups:
           description: >-
             keel renews no certificates and sends no alerts on this node. Run `keel spec apply` on
             {{ $labels.instance }} to start the timers, and then `keel mesh etcd tend`.
+      # A member has an interface whose name begins with keel. An exporter in a container may not
+      # see that interface.
+      - alert: KeelMetricsAbsent
+        expr: >-
+          group by (instance) (node_network_info{device=~"keel.*"})
+          unless on (instance) keel_tend_last_success_timestamp_seconds
+          or absent(keel_tend_last_success_timestamp_seconds)
+          unless on () node_network_info{device=~"keel.*"}
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ or $labels.instance "all members" }}: keel''s metrics are missing'
+          description: >-
+            keel's warnings raise no alert in Prometheus. Set monitor.metrics_directory in
+            /etc/keel/spec.yaml to the directory that the node exporter's option
+            --collector.textfile.directory names, and run `keel spec apply`.
   - name: keel-etcd
     rules:
       - alert: KeelEtcdNoLeader

@@ -115,6 +115,7 @@ AlertChannel = WebhookChannel | AppriseChannel | MailChannel | CommandTarget
 class Monitor(Struct, frozen=True, kw_only=True):
     channels: tuple[AlertChannel, ...] = ()
     heartbeat: str | None = None
+    metrics_directory: str | None = None
 
     def __repr__(self) -> str:
         """The heartbeat's URL is a secret."""

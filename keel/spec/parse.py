@@ -431,6 +431,7 @@ READERS: Mapping[str, Reader] = {
     "overlays.etcd": partial(_choice, model.Overlay),
     "monitor.channels": partial(_list, _channel),
     "monitor.heartbeat": _url,
+    "monitor.metrics_directory": _directory,
     "backup.keep": partial(_number, 1, MAX_KEEP),
     "backup.limit_mb": partial(_number, 1, 1 << 30),
     "backup.copies": partial(_list, _copy),

@@ -88,6 +88,7 @@ def test_the_reference_has_every_setting_with_its_default():
     assert (told.pop("node.name"), told.pop("backup.recipient")) == ("the host name", "none")
     assert told.pop("monitor.heartbeat") == told.pop("network.ipv4_range") == "none"
     assert told.pop("node.site") == "a guess"
+    assert told.pop("monitor.metrics_directory") == "Debian's"
     assert told == dict(settings(as_document(Spec())))
 
 

@@ -12,6 +12,11 @@ tests:
         values: 0x100 1x20 0x238
       - series: keel_tend_last_success_timestamp_seconds{instance="a"}
         values: -300+30x360
+      - series: node_network_info{instance="a", device="keel0"}
+        values: 1x360
+      # this machine is no member
+      - series: node_network_info{instance="laptop", device="eth0"}
+        values: 1x360
       # the leader was rebooted, so there was no leader for a few seconds
       - series: etcd_server_has_leader{instance="a"}
         values: 1x100 0 1x258
@@ -74,6 +79,36 @@ tests:
               severity="critical"}
             value: 1
 
+  - name: the exporter of one member reads another directory
+    interval: 30s
+    input_series:
+      - series: keel_tend_last_success_timestamp_seconds{instance="a"}
+        values: 0+30x130
+      - series: node_network_info{instance="a", device="keel0"}
+        values: 1x130
+      - series: node_network_info{instance="b", device="keel0"}
+        values: 1x130
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 61m
+        exp_samples:
+          - labels: >-
+              ALERTS{alertname="KeelMetricsAbsent", alertstate="firing", instance="b",
+              severity="warning"}
+            value: 1
+
+  - name: no exporter has keel's metrics, or sees keel's interface
+    interval: 30s
+    input_series:
+      - series: node_network_info{instance="a", device="eth0"}
+        values: 1x130
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 61m
+        exp_samples:
+          - labels: ALERTS{alertname="KeelMetricsAbsent", alertstate="firing", severity="warning"}
+            value: 1
+
   - name: two of three voters are gone
     interval: 30s
     input_series:
@@ -91,6 +126,8 @@ tests:
   - name: the leader's link fails every ten minutes
     interval: 30s
     input_series:
+      - series: keel_tend_last_success_timestamp_seconds{instance="a"}
+        values: 0+30x130
       - series: etcd_server_leader_changes_seen_total{instance="a"}
         values: 1x19 2x19 3x19 4x19 5x19 6x19 7x19
     promql_expr_test:

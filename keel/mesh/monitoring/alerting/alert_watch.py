@@ -11,6 +11,7 @@ minute.
 
 import math
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from datetime import datetime, timedelta
 
 from keel.mesh.etcd.local import work
@@ -32,13 +33,13 @@ from keel.mesh.monitoring.problems import catalog
 from keel.mesh.monitoring.problems.catalog import entry_of, warn
 from keel.mesh.monitoring.problems.codes import SILENT_MEMBER, Code
 from keel.mesh.monitoring.problems.problem import AT_ONCE, Problem, Scope, Severity
-from keel.mesh.node import last_pass, space_sample, store, units
+from keel.mesh.node import last_pass, metrics_file, space_sample, spec_file, store, units
 from keel.mesh.node.store import Node
 from keel.mesh.services import instances
 from keel.mesh.services.instances import Seen
 from keel.ports import Host
 from keel.ports.etcd import Alarm, EtcdStatus
-from keel.results.errors import EtcdError, StateCorrupt
+from keel.results.errors import EtcdError, KeelError, StateCorrupt
 from keel.spec.model import Monitor, Spec
 from keel.values.record_types import replace
 from keel.values.types import LOCALHOST
@@ -61,7 +62,10 @@ def load_alerts(host: Host) -> Alerts:
 def allow_tend(host: Host, spec: Spec) -> None:
     """Let the tend run if the operator monitors this node. Without etcd, systemd would skip it."""
     is_monitored = (
-        spec.monitor != Monitor() or spec.services or host.files.exists(host.paths.checks)
+        spec.monitor != Monitor()
+        or spec.services
+        or host.files.exists(host.paths.checks)
+        or metrics_file.is_wanted(host, spec)
     )
     if is_monitored and not host.files.exists(host.paths.monitored):
         store.save_optional(host, host.paths.monitored, b"")
@@ -240,14 +244,16 @@ def report_silent_tend(host: Host) -> None:
     """If the etcd timer has stopped, replace its stale metrics with the warning `tend-silent`."""
     if last_pass.silent_seconds(host) is not None:
         tended = host.clock.now() - timedelta(seconds=last_pass.seconds_since_tend(host))
-        write_textfile(host, tended, [warn(Code.TEND_SILENT)])
+        with suppress(KeelError):  # The sync must go on, and the metrics' age raises an alert too.
+            write_textfile(host, tended, [warn(Code.TEND_SILENT)])
 
 
 def write_textfile(
     host: Host, tended: datetime, warnings: Iterable[Problem], more: Iterable[Gauge] = ()
 ) -> None:
-    """Write the node exporter's textfile, if its directory exists."""
-    if not host.files.exists(host.paths.textfile.parent):
+    """Write the node exporter's textfile, if this node has an exporter."""
+    spec = spec_file.read_or_recover(host)
+    if not metrics_file.is_wanted(host, spec):
         return
     gauges = [gauge(TENDED, "When keel mesh etcd tend last finished.", tended.timestamp())]
     text = "1 while the warning is active. docs/trouble.md explains each code."
@@ -260,4 +266,4 @@ def write_textfile(
     for name, text, line in (*gauges, *more):
         families.setdefault(name, [f"# HELP {name} {text}", f"# TYPE {name} gauge"]).append(line)
     data = "".join(f"{line}\n" for lines in families.values() for line in lines).encode()
-    host.files.write(host.paths.textfile, data, mode=0o644)
+    metrics_file.write(host, spec, data)
