@@ -16,7 +16,10 @@ from keel.results.errors import ProcFailed, Refused
 from keel.spec.model import Spec
 
 WRITE_SECONDS = 30.0
-_REPLACE = 'umask 022; rm -f "$1.new"; dd of="$1.new" conv=excl status=none; mv -fT "$1.new" "$1"'
+_REPLACE = (
+    'umask 022; mkdir -p "${1%/*}"; rm -f "$1.new";'
+    ' dd of="$1.new" conv=excl status=none; mv -fT "$1.new" "$1"'
+)
 
 
 def is_wanted(host: Host, spec: Spec) -> bool:

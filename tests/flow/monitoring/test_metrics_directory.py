@@ -36,7 +36,6 @@ def tend(world):
 
 def test_the_named_directory_has_the_metrics_until_the_node_leaves(world):
     directory = name_directory(world)
-    directory.mkdir(parents=True)
     tend(world)
     (path,) = directory.iterdir()
     assert (path.name, path.stat().st_mode & 0o777) == ("keel.prom", 0o644)
@@ -56,12 +55,14 @@ def test_no_link_in_the_directory_is_followed(world, tmp_path):
     assert gauges(directory / "keel.prom")
 
 
-def test_a_missing_directory_is_reported_and_does_not_stop_the_sync(world):
-    name_directory(world)
+def test_an_unusable_directory_is_reported_and_does_not_stop_the_sync(world):
+    directory = name_directory(world)
+    directory.parent.mkdir()
+    directory.touch()
     tend(world)
     assert "metrics-directory" in failed(world, "b")
     said = " ".join(typed(world, "b", "mesh status")[1].split())
-    assert "/srv/text $files: No such file or directory" in said
+    assert "/srv/text $files: File exists" in said
     world.net.clock.sleep(last_pass.SILENT_SECONDS + 60)
     assert typed(world, "b", "mesh sync")[0] == 0
 
