@@ -26,6 +26,9 @@ from keel.results.errors import AlertFailed, DeadlinePassed, ProcFailed
 SENDMAIL = "/usr/sbin/sendmail"
 """Every mail server in Debian provides this program, even a server that listens on no port."""
 
+CERTIFICATES = "/etc/ssl/certs/ca-certificates.crt"
+"""The system's trusted certificates. The library from pip has a list of its own."""
+
 APPRISE = ("/usr/bin/python3", "-I", str(Path(__file__).with_name("apprise_program.py")))
 
 CONNECT_SECONDS = 8.0  # for each address of the server; the fourth SYN is sent after 7 s
@@ -48,10 +51,16 @@ class Notifiers:
     """Each method that sends an alert raises AlertFailed unless the message was accepted."""
 
     def __init__(
-        self, proc: Processes, *, sendmail: str = SENDMAIL, launcher: Launcher = in_transient_unit
+        self,
+        proc: Processes,
+        *,
+        sendmail: str = SENDMAIL,
+        certificates: str = CERTIFICATES,
+        launcher: Launcher = in_transient_unit,
     ) -> None:
         self._proc = proc
         self._sendmail = sendmail
+        self._certificates = certificates
         self._launcher = launcher
 
     def at_once(
@@ -82,16 +91,23 @@ class Notifiers:
     def _request(
         self, method: str, url: str, document: bytes | None, timeout_seconds: float
     ) -> None:
-        import requests  # imported late, because the import takes longer than most commands
+        import ssl  # imported late, because the imports take longer than most commands
+
+        import requests
 
         headers = {"User-Agent": f"keel/{VERSION}"}
         if document is not None:
             headers["Content-Type"] = "application/json"
-        try:  # a Session would use proxies, and would read the body of a redirect
-            answer = requests.adapters.HTTPAdapter().send(
+        # A Session would use proxies, and would read the body of a redirect.
+        adapter = requests.adapters.HTTPAdapter()
+        # The library's own context rejects CAs that curl accepts, such as one without a key usage.
+        adapter.init_poolmanager(1, 1, ssl_context=ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT))
+        try:
+            answer = adapter.send(
                 requests.Request(method, url, headers, data=document).prepare(),
                 timeout=(min(CONNECT_SECONDS, timeout_seconds), timeout_seconds),
                 stream=True,
+                verify=self._certificates,
             )
         except requests.exceptions.SSLError as error:
             raise AlertFailed(_why_no_tls(error)) from error
@@ -101,6 +117,9 @@ class Notifiers:
             raise AlertFailed(_why_unreachable(error)) from error
         except (requests.RequestException, ValueError) as error:  # urllib3 rejects invalid hosts
             why = f"the request could not be sent ({type(error).__name__}). Check the URL"
+            raise AlertFailed(why) from error
+        except OSError as error:  # The library's other errors are caught above.
+            why = f"{self._certificates} is missing. Run `apt install ca-certificates`"
             raise AlertFailed(why) from error
         if not 200 <= answer.status_code < 300:
             hint = _hint_for(answer.status_code)

@@ -9,6 +9,7 @@ from contextlib import contextmanager, nullcontext, suppress
 from datetime import UTC, datetime
 from functools import partial
 from http.server import BaseHTTPRequestHandler, HTTPServer
+from ipaddress import ip_address
 
 import pytest
 from cryptography import x509
@@ -30,7 +31,7 @@ exit {status}
 
 
 @contextmanager
-def server(status):
+def server(status, context=None):
     taken: list[tuple[str, bytes]] = []
 
     class Handler(BaseHTTPRequestHandler):
@@ -51,6 +52,8 @@ def server(status):
             pass
 
     with HTTPServer(("127.0.0.1", 0), Handler) as found:
+        if context:
+            found.socket = context.wrap_socket(found.socket, server_side=True)
         thread = threading.Thread(target=found.serve_forever, args=(0.01,), daemon=True)
         thread.start()
         yield f"http://127.0.0.1:{found.server_address[1]}/hook?key=s3cret", taken
@@ -172,6 +175,43 @@ def test_an_untrusted_certificate_is_named_as_the_cause(tmp_path):
         with pytest.raises(AlertFailed) as caught:
             Notifiers(Programs()).heartbeat(url, timeout_seconds=60.0)
     assert caught.value.problem.endswith("is not trusted: self-signed certificate")
+
+
+def with_private_ca(scratch, address):
+    """Return a server's context and its CA, which lacks a key usage as with `openssl req`."""
+    ca_key, key = Ed25519PrivateKey.generate(), Ed25519PrivateKey.generate()
+    issuer, name = map(x509.Name.from_rfc4514_string, ("CN=private", "CN=hook"))
+    validity = datetime(2020, 1, 1, tzinfo=UTC), datetime(2120, 1, 1, tzinfo=UTC)
+    ca = x509.CertificateBuilder(issuer, issuer, ca_key.public_key(), 1, *validity)
+    ca = ca.add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
+    leaf = x509.CertificateBuilder(issuer, name, key.public_key(), 2, *validity)
+    names = x509.SubjectAlternativeName([x509.IPAddress(ip_address(address))])
+    leaf = leaf.add_extension(names, critical=False)
+    private = key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
+    (scratch / "ca.pem").write_bytes(ca.sign(ca_key, None).public_bytes(Encoding.PEM))
+    (scratch / "hook.pem").write_bytes(private + leaf.sign(ca_key, None).public_bytes(Encoding.PEM))
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(scratch / "hook.pem")
+    return context, str(scratch / "ca.pem")
+
+
+def test_a_private_ca_that_the_system_trusts_serves_alerts_and_heartbeats(tmp_path):
+    context, trusted = with_private_ca(tmp_path, "127.0.0.1")
+    notifiers = Notifiers(Programs(), certificates=trusted)
+    with server(204, context) as (url, taken):
+        notifiers.webhook(url.replace("http:", "https:"), b"{}", timeout_seconds=60.0)
+        notifiers.heartbeat(url.replace("http:", "https:"), timeout_seconds=60.0)
+    assert len(taken) == 2
+
+
+@pytest.mark.parametrize(
+    ("suffix", "problem"), [("", "IP address mismatch"), (".gone", "apt install ca-certificates")]
+)
+def test_another_name_or_missing_certificates_fail_the_delivery(tmp_path, suffix, problem):
+    context, trusted = with_private_ca(tmp_path, "192.0.2.1")
+    notifiers = Notifiers(Programs(), certificates=trusted + suffix)
+    with server(204, context) as (url, _), pytest.raises(AlertFailed, match=problem):
+        notifiers.heartbeat(url.replace("http:", "https:"), timeout_seconds=60.0)
 
 
 def dribble(listener, head):
