@@ -127,7 +127,8 @@ class NotRoot(KeelError):
 
     def __init__(self) -> None:
         super().__init__(
-            "this command needs root privileges", "run the command as root, for example with sudo"
+            "this command needs root privileges",
+            "open a root shell with `sudo -i`, and run the command there",
         )
 
 

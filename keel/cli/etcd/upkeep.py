@@ -1,6 +1,7 @@
 """The small commands of `keel mesh etcd`: env, restart, alert, leader, defrag and recover."""
 
 import contextlib
+import os
 import shlex
 import sys
 
@@ -33,6 +34,10 @@ _NO_CHANNEL = (
     "hint: add a channel to monitor.channels in /etc/keel/spec.yaml. Without a channel, alerts go"
     " only to the journal (`journalctl -u 'keel-*' -g '^alert:'`)",
 )
+_ROOT_SHELL = (
+    "hint: only root can read these files, and `sudo etcdctl` does not get the variables. Open a"
+    ' root shell with `sudo -i`, and run `eval "$(keel mesh etcd env)"` and etcdctl there'
+)
 
 
 @reads("keel mesh etcd env")
@@ -45,7 +50,7 @@ def env(host: Host) -> Report:
     On a member without etcd, the endpoints are the voters. The first run on such a member gets the
     certificate from the signer, and keel renews it from then on.
 
-    To use the variables, run `eval "$(keel mesh etcd env)"`, and then `etcdctl get KEY`.
+    In a root shell (`sudo -i`), run `eval "$(keel mesh etcd env)"`, and then `etcdctl get KEY`.
     """
     state = State(host)
     if etcd_client.needs_certificate(state):
@@ -64,6 +69,8 @@ def env(host: Host) -> Report:
     elif outside := non_member.why_outside(host):
         summary, remedy = outside
         notes = (summary, f"hint: {remedy}")
+    if os.environ.get("SUDO_COMMAND", "").endswith("keel mesh etcd env"):
+        notes += (_ROOT_SHELL,)  # sudo has run this command alone, so the shell is not root's.
     text = "\n".join(f"export {name}={shlex.quote(value)}" for name, value in variables.items())
     return report("keel.env/1", text, env=variables, notes=notes, verbatim=True)
 

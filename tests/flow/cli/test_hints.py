@@ -34,6 +34,27 @@ def test_env_reports_that_the_node_is_not_in_a_cluster_yet(world):
     assert err[0] == "keel: this node is not a member of an etcd cluster"
 
 
+@pytest.mark.parametrize(
+    ("command", "hints"),
+    [
+        ("/usr/bin/keel mesh etcd env", 1),
+        ("/bin/bash", 0),
+        ('/usr/bin/sh -c eval "$(keel mesh etcd env)"; etcdctl get a', 0),
+    ],
+)
+def test_env_names_a_root_shell_if_sudo_runs_only_keel(world, monkeypatch, command, hints):
+    formed(world)
+    monkeypatch.setenv("SUDO_COMMAND", command)
+    status, out, err = typed(world, "a", "mesh etcd env")
+    assert (status, out.count("export "), " ".join(err).count("`sudo -i`")) == (0, 5, hints)
+
+
+def test_env_without_root_names_a_root_shell(world):
+    world.mesh("a")
+    world.net.nodes["a"].machine.root = False
+    assert "`sudo -i`" in typed(world, "a", "mesh etcd env")[2][-1]
+
+
 def test_env_prints_no_note_on_a_cluster_member(world):
     formed(world)
     assert typed(world, "a", "mesh etcd env")[2] == []
