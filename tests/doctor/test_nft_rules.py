@@ -46,7 +46,7 @@ def dropped(text):
         ('iifname "keel0" tcp dport { 2379, 2380, 4780 } accept', "udp"),
         ("iifname @trusted accept", ""),
         ('iifname "keel*" meta l4proto tcp accept', "udp"),
-        ("meta l4proto 17 accept", ""),
+        ("meta l4proto 17 accept", "tcp"),
         ("meta l4proto != tcp ct state new accept", "tcp"),
         ("meta l4proto != icmp ct state new accept", ""),
         ('iifname . tcp dport { "keel0" . 4780 } accept', "udp"),
@@ -57,6 +57,53 @@ def dropped(text):
 )
 def test_what_passes_a_chain_that_drops_by_default(rule, protocols):
     assert dropped(ruleset(rule)) == protocols
+
+
+@pytest.mark.parametrize(
+    ("condition", "protocols"),
+    [
+        ("udp sport 123", "udp tcp"),
+        ("udp sport != 123", "tcp"),
+        ("th sport < 1024", "udp tcp"),
+        ("th sport >= 51820", ""),
+        ("th dport > 4780", "tcp"),
+        ("udp sport . udp dport { 0-65535 . 53, 53 . 0-65535 }", "udp tcp"),
+        ("udp sport . udp dport { 0-65535 . 51820, 51820 . 0-65535 }", "tcp"),
+        ("meta l4proto . th dport { tcp . 22, udp . 4780 }", "udp tcp"),
+        ("meta l4proto . th dport @open", ""),
+        ("meta mark . udp dport { 0x00000001 . 53 }", "tcp"),
+        ("udp dport . meta mark { 53 . 0x00000001 }", "tcp"),
+        ('iifname "lo" meta mark . th dport @open', "udp tcp"),
+        ("ip saddr 127.0.0.0/8", "udp tcp"),
+        ("ip saddr 127.0.0.1-128.0.0.1", "tcp"),
+        ("ip saddr & 0.0.0.255 == 0.0.0.5", "tcp"),
+        ("ip daddr { 224.0.0.251, 255.255.255.255 }", "udp tcp"),
+        ("ip6 saddr fe80::/10", "udp tcp"),
+        ("ip6 saddr fc00::/7", "udp"),
+        ("ip6 daddr ff02::fb", "udp tcp"),
+        ("meta pkttype { broadcast, multicast }", "udp tcp"),
+        ("pkttype broadcast", "udp tcp"),
+        ("meta pkttype host", ""),
+        ("fib daddr type multicast", "udp tcp"),
+        ("fib saddr type local", "udp tcp"),
+        ("meta l4proto 47", "udp tcp"),
+        ("sctp dport 9", "udp tcp"),
+        ("esp spi 1", "udp tcp"),
+        ("tcp flags & (fin | syn | rst | ack) != syn", "udp tcp"),
+        ("tcp flags & (fin | syn | rst | ack) == syn", "udp"),
+        ("tcp flags & (syn | ack) == syn | ack", "udp tcp"),
+        ("tcp flags != syn / fin,syn,rst,ack", "udp tcp"),
+        ("tcp flags syn / fin,syn,rst,ack", "udp"),
+        ("tcp flags ack", "udp tcp"),
+        ("tcp flags syn,ack", "udp"),
+        ("tcp flags ! syn", "udp tcp"),
+        ("tcp flags == rst", "udp tcp"),
+    ],
+)
+def test_a_rule_for_other_packets_does_not_open_the_chain(condition, protocols):
+    tables = parse(ruleset(f"{condition} accept"))
+    packets = (replace(UDP, source_port=51820), replace(TCP, source_port=54321))
+    assert " ".join(one.protocol for one in packets if find_drop(tables, one)) == protocols
 
 
 @pytest.mark.parametrize(

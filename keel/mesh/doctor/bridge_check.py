@@ -103,7 +103,10 @@ def _firewall_findings(facts: Facts, name: str, way: Way) -> Iterator[Problem]:
     packet = Packet(
         hook="forward", version=4, protocol="tcp", port=None, interface=name, forwarded_to=mesh
     )
-    packets = (replace(packet, version=version) for version in way.versions)
+    packets = (
+        replace(packet, version=version, source_port=nft_rules.CLIENT_SOURCE_PORT)
+        for version in way.versions
+    )
     if drops := [drop for each in packets if (drop := nft_rules.find_drop(facts.tables, each))]:
         match = replace(_forwarded(name, mesh), back=_forwarded(mesh, name))
         yield finding(

@@ -121,14 +121,16 @@ def _udp_findings(firewall: Firewall, needs: Needs, hook: str) -> Iterator[Probl
     """Counted packets do not overrule the rules here, because they belong to open connections."""
     port, interface, way = needs.udp_port, needs.interface, WAYS[hook]
     is_input = hook == "input"
-    first = Packet(
-        hook=hook, version=4, protocol="udp", port=port, source_port=None if is_input else port
+    first = Packet(hook=hook, version=4, protocol="udp", port=port, source_port=port)
+    direct = (
+        list(_refused_first_packets(firewall, needs))
+        if is_input
+        else [
+            replace(first, version=version, port=destination, not_interfaces=("lo", interface))
+            for version in sorted(needs.versions)
+            for destination in sorted(needs.peer_ports)
+        ]
     )
-    direct = [
-        replace(first, version=version, port=destination, not_interfaces=("lo", interface))
-        for version in sorted(needs.versions)
-        for destination in ([port] if is_input else sorted(needs.peer_ports))
-    ]
     side, end = ("dport", "to") if is_input else ("sport", "from")
     traffic = f"packets {end} UDP port {port}"
     if loss := _loss(firewall, [udp_kind(needs, hook, None)], direct):
@@ -145,6 +147,23 @@ def _udp_findings(firewall: Firewall, needs: Needs, hook: str) -> Iterator[Probl
         )
         traffic = f"{DIRECTIONS[hook]} relayed {traffic} on {interface}"
         yield _finding(firewall, Code.FIREWALL_UDP, traffic, loss, match)
+
+
+def _refused_first_packets(firewall: Firewall, needs: Needs) -> Iterator[Packet]:
+    """Yield a packet for each IP version in which the rules admit no peer at any address.
+
+    Before a join, a peer's address is unknown, and its port is taken to be this node's.
+    """
+    for version in sorted(needs.versions):
+        unknown = [replace(one, source_port=needs.udp_port) for one in needs.first_packets(version)]
+        packets = [
+            replace(packet, source=peer.host, source_port=peer.port)
+            for packet in unknown
+            for peer in needs.peers
+            if peer.host.version == version
+        ] or unknown
+        if all(nft_rules.find_drop(firewall.tables, packet) for packet in packets):
+            yield packets[0]
 
 
 def _tcp_findings(firewall: Firewall, needs: Needs, hook: str) -> Iterator[Problem]:
@@ -227,7 +246,7 @@ def _loopback_findings(firewall: Firewall, needs: Needs, hook: str) -> Iterator[
     requests = [loopback_flow(hook, address) for address in needs.loopbacks]
     replies = [replace(flow, is_source_port=True) for flow in requests]
     packets = [
-        Packet(hook=hook, version=address.version, protocol="tcp", port=CLIENT_PORT, interface="lo")
+        _connection(hook, address.version, CLIENT_PORT, "lo")
         for address, request in zip(needs.loopbacks, requests, strict=True)
         if not firewall.has_passed(request)
     ]
@@ -244,11 +263,16 @@ def _tcp_loss(firewall: Firewall, hook: str, ports: Sequence[int], interface: st
     """The rules are not read for a port on which a new connection has passed."""
     kinds = [tcp_kind(hook, port, interface) for port in ports]
     packets = [
-        Packet(hook=hook, version=6, protocol="tcp", port=kind.port, interface=interface)
+        _connection(hook, 6, kind.port, interface)
         for kind in kinds
         if not firewall.has_passed(kind)
     ]
     return _loss(firewall, kinds, packets)
+
+
+def _connection(hook: str, version: int, port: int, interface: str) -> Packet:
+    first = Packet(hook=hook, version=version, protocol="tcp", port=port, interface=interface)
+    return replace(first, source_port=nft_rules.CLIENT_SOURCE_PORT)
 
 
 def _loss(firewall: Firewall, kinds: Sequence[Flow], packets: Sequence[Packet]) -> _Loss:

@@ -6,11 +6,12 @@ from ipaddress import IPv4Address, IPv6Address
 from msgspec import Struct
 
 from keel.mesh.doctor import nft_rules
-from keel.mesh.doctor.nft_rules import Drop, Table
+from keel.mesh.doctor.nft_rules import Drop, Packet, Table
 from keel.ports import CHANNEL_PORT
 from keel.ports.etcd import CLIENT_PORT
 from keel.ports.packets import Count, Flow
 from keel.values.record_types import replace
+from keel.values.types import Endpoint
 
 LEGACY_PRIORITIES = (-300, -150, 0, 50)  # the tables raw, mangle, filter and security
 DIRECTIONS = {"input": "incoming", "output": "outgoing"}
@@ -32,7 +33,21 @@ class Needs(Struct, frozen=True, kw_only=True):
     is_etcd_member: bool = False
     own_addresses: Mapping[IPv4Address | IPv6Address, str | None] = {}
     """The addresses to which a peer sends, each with its interface if the rules name that."""
-    other_interfaces: tuple[str, ...] = ()  # those that the rules name, and that have none of them
+    named_interfaces: tuple[str, ...] = ()  # the names and wildcards in the rules
+    peers: Sequence[Endpoint] = ()  # the direct endpoints of the other members
+
+    def first_packets(self, version: int) -> list[Packet]:
+        """Return an unknown peer's first packet to each of this node's addresses."""
+        never = ("lo", self.interface)
+        first = Packet(
+            hook="input", version=version, protocol="udp", port=self.udp_port, not_interfaces=never
+        )
+        unnamed = (*never, *self.named_interfaces)
+        return [
+            replace(first, own_address=address, interface=interface, not_interfaces=unnamed)
+            for address, interface in self.own_addresses.items()
+            if address.version == version
+        ] or [first]
 
 
 class TrackedConnections(Struct, frozen=True, kw_only=True):

@@ -23,7 +23,7 @@ from keel.mesh.doctor.firewall_facts import (
     tcp_kind,
     udp_kind,
 )
-from keel.mesh.doctor.nft_rules import Drop, Packet
+from keel.mesh.doctor.nft_rules import Drop
 from keel.mesh.membership.members import join_names
 from keel.ports import CHANNEL_PORT
 from keel.ports.etcd import CLIENT_PORT
@@ -59,14 +59,8 @@ def suspects(firewall: Firewall, needs: Needs) -> list[Drop]:
     Counted packets say nothing about that packet. They belong to open connections, which a new NAT
     rule does not affect, or they come through a relay, which has another address.
     """
-    others = ("lo", needs.interface, *needs.other_interfaces)
-    first = Packet(
-        hook="input", version=4, protocol="udp", port=needs.udp_port, not_interfaces=others
-    )
-    packets = [
-        replace(first, version=address.version, own_address=address, interface=interface)
-        for address, interface in needs.own_addresses.items()
-    ] or [replace(first, version=version) for version in sorted(needs.versions)]
+    versions = {address.version for address in needs.own_addresses} or needs.versions
+    packets = (packet for version in sorted(versions) for packet in needs.first_packets(version))
     found = (drop for each in packets for drop in nft_rules.find_suspects(firewall.tables, each))
     return list({(drop.place, drop.rule): drop for drop in found}.values())
 

@@ -33,9 +33,13 @@ def observe(host: Host) -> list[Table]:
 
 def named_links(host: Host, tables: Sequence[Table]) -> list[Link]:
     """Return the interfaces that the rules name. A host of containers has hundreds of others."""
-    rules = "".join(rule for table in tables for rules in table.chains.values() for rule in rules)
+    values = nft_rules.interface_names(tables)
     links = host.links()
-    names = (name for name in links.interfaces() if f'"{name}"' in rules)
+    names = (
+        name
+        for name in links.interfaces()
+        if any(nft_rules.names_interface(value, name) for value in values)
+    )
     return [link for name in names if (link := links.link(name))]
 
 

@@ -7,21 +7,52 @@ Invariants:
 """
 
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from ipaddress import IPv4Address, IPv6Address, ip_network
 
 from msgspec import Struct
 
 MAX_DEPTH = 16  # The kernel allows no deeper jumps.
+CLIENT_SOURCE_PORT = 54321
+"""Stands for the source port of a TCP connection. Linux draws it from 32768 to 60999."""
+
+Address = IPv4Address | IPv6Address
 
 _FAMILIES = {4: ("ip", "inet"), 6: ("ip6", "inet")}
-_VALUES = r"(?P<negated>!= )?(?P<values>\{[^}]*\}|\S+)"
-_CONDITION = re.compile(
-    r"\b(?P<key>[io]if(?:name)?|ct state|ct status|meta l4proto|meta nfproto|ip protocol"
-    r"|(?<!original )(?<!reply )(?:ip saddr|ip6? daddr)|fib daddr type|rt type"
-    rf"|ip6 nexthdr|(?:tcp|udp|th) [sd]port) (?!vmap |set ){_VALUES}"
+_VALUES = r"(?P<negated>!= )?(?P<values>\{[^}]*\}|(?:[<>]=? )?\S+)"
+_KEY = (
+    r"(?:[io]if(?:name)?|ct state|ct status|meta l4proto|meta nfproto|ip protocol|ip6 nexthdr"
+    r"|(?<!original )(?<!reply )ip6? [sd]addr|fib [sd]addr type|rt type|(?:meta )?pkttype"
+    r"|(?:tcp|udp|th) [sd]port)"
 )
-_HEADER = re.compile(r"(?<!\S)(?<!!= )(tcp|udp|icmp|icmpv6|igmp|ip|ip6) [a-z]")
+_CONDITION = re.compile(rf"\b(?<!\. )(?P<keys>{_KEY}(?: \. {_KEY})*) (?!vmap |set |[.&] ){_VALUES}")
+_FLAGS = r"(?:0x0|fin|syn|rst|psh|ack|urg|ecn|cwr)(?:(?:,| \| )[a-z]{3})*"
+_TCP_FLAGS = re.compile(
+    rf"\btcp flags (?:& \(?(?P<mask>{_FLAGS})\)? )?(?P<operator>[!=]= |! )?(?P<set>{_FLAGS})"
+    rf"(?: / (?P<later_mask>{_FLAGS}))?(?!\S)"
+)
+_HEADER = re.compile(
+    r"(?<!\S)(?<!!= )(tcp|udp|udplite|sctp|dccp|esp|ah|gre|icmp|icmpv6|igmp|ip|ip6) [a-z]"
+)
+_PROTOCOL_NUMBERS = {"tcp": "6", "udp": "17"}  # nft prints these without /etc/protocols.
+_OTHER_ADDRESSES = [
+    (network[0], network[-1])
+    for network in map(
+        ip_network,
+        (
+            "0.0.0.0/8",
+            "127.0.0.0/8",
+            "169.254.0.0/16",
+            "224.0.0.0/4",
+            "255.255.255.255",
+            "::/127",
+            "fe80::/10",
+            "ff00::/8",
+        ),
+    )
+]
+"""Outside the loopback, no packet of keel comes from these ranges, or goes to them."""
+_FOR_MANY = {"broadcast", "multicast", "anycast"}
 _NO_EFFECT = re.compile(
     r"(?<!\S)(?<!jump )(?<!goto )"  # A chain may have a name such as log or log-accept.
     r'(?:comment ".*"|counter|log(?: prefix ".*?")?(?: (?:level|flags|group) \S+)*)(?!\S)'
@@ -55,8 +86,8 @@ class Packet(Struct, frozen=True, kw_only=True):
     interface: str | None = None
     not_interfaces: tuple[str, ...] = ()
     forwarded_to: str | None = None  # the outgoing interface, in the hook `forward`
-    source: IPv4Address | None = None
-    own_address: IPv4Address | IPv6Address | None = None  # the destination of an incoming packet
+    source: Address | None = None
+    own_address: Address | None = None  # the destination of an incoming packet
     state: str = "new"  # `established` for a reply
 
 
@@ -124,6 +155,12 @@ def find_suspects(tables: Sequence[Table], packet: Packet) -> Iterator[Drop]:
                     yield fate
                 elif not fate and base[1] == "drop":
                     yield Drop(table, chain, "policy drop")
+
+
+def interface_names(tables: Sequence[Table]) -> set[str]:
+    """Return the names and wildcards with which the rules may compare an interface."""
+    rules = (rule for table in tables for rules in table.chains.values() for rule in rules)
+    return {name for rule in rules for name in re.findall(r'"(.+?)"', _NO_EFFECT.sub("", rule))}
 
 
 def possible_drops(tables: Sequence[Table], hook: str, version: int) -> list[Drop]:
@@ -223,65 +260,116 @@ def _matches(conditions: str, packet: Packet) -> bool | None:
     own_headers = (packet.protocol, "ip" if packet.version == 4 else "ip6")
     if any(header not in own_headers for header in _HEADER.findall(conditions)):
         return False
-    if " . " in conditions:  # A concatenation, such as `iifname . tcp dport`.
-        return None
-    results = [_holds(condition, packet) for condition in _CONDITION.finditer(conditions)]
-    if False in results:
-        return False
-    has_unknown = None in results or _CONDITION.sub("", conditions).strip()
-    return None if has_unknown else True
+    rest = _TCP_FLAGS.sub("", _CONDITION.sub("", conditions)).strip()
+    return _all_of(
+        *(_holds(condition, packet) for condition in _CONDITION.finditer(conditions)),
+        *(_has_flags(condition, packet) for condition in _TCP_FLAGS.finditer(conditions)),
+        None if rest else True,
+    )
+
+
+def _all_of(*results: bool | None) -> bool | None:
+    return False if False in results else None if None in results else True
+
+
+def _any_of(*results: bool | None) -> bool | None:
+    return True if True in results else None if None in results else False
 
 
 def _holds(condition: re.Match[str], packet: Packet) -> bool | None:
-    key = condition["key"]
-    values = re.findall(r'[^\s,{}"]+', condition["values"])
-    if key.endswith("port"):
-        port = packet.port if key.endswith("dport") else packet.source_port
-        result = _has_port(values, port)
-    elif " " not in key:
-        outgoing = packet.forwarded_to if key.startswith("o") else None
-        result = _has_interface(values, outgoing or packet.interface, packet.not_interfaces)
-    elif key == "ip saddr":
-        result = _has_address(values, packet.source)
-    elif key.endswith("daddr"):
-        result = _has_address(values, packet.own_address)
-    elif key == "fib daddr type":
-        result = "local" in values if packet.own_address else None
-    elif key == "rt type":  # No packet of keel has an IPv6 routing header.
-        return False
-    elif key == "ct status" and packet.state != "new":
-        result = None
-    else:
-        facts: Mapping[str, str] = {
-            "ct state": packet.state,
-            "ct status": "",
-            "meta nfproto": f"ipv{packet.version}",
-        }
-        is_known = all(re.fullmatch(r"[a-z][a-z0-9-]*", value) for value in values)
-        result = facts.get(key, packet.protocol) in values if is_known else None
+    """A condition may be a concatenation, as in `iifname . tcp dport { "eth0" . 22 }`."""
+    keys = condition["keys"].split(" . ")
+    elements = condition["values"].strip("{ }").replace('"', "").split(",")
+    rows = [element.strip().split(" . ") for element in elements]
+    if any(len(row) != len(keys) or row[0].startswith("@") for row in rows):
+        return None
+    result = _any_of(
+        *(
+            _all_of(*(_is(key, value, packet) for key, value in zip(keys, row, strict=True)))
+            for row in rows
+        )
+    )
     return None if result is None else result != bool(condition["negated"])
 
 
-def _has_port(values: Sequence[str], port: int | None) -> bool | None:
-    ranges = [re.fullmatch(r"(\d+)(?:-(\d+))?", value) for value in values]
-    if port is None or None in ranges:
+def _is(key: str, value: str, packet: Packet) -> bool | None:
+    is_loopback = packet.interface == "lo"
+    if key.endswith("port"):
+        return _is_port(value, packet.port if key.endswith("dport") else packet.source_port)
+    if key.endswith("addr"):
+        address = packet.own_address if key.endswith("daddr") else packet.source
+        return _is_address(value, address, is_loopback=is_loopback)
+    if key.endswith("type"):
+        return _is_type(key, value, packet)
+    if " " not in key:
+        outgoing = packet.forwarded_to if key.startswith("o") else None
+        return _is_interface(value, outgoing or packet.interface, packet.not_interfaces)
+    if not re.fullmatch(r"[a-z][a-z0-9-]*|\d+", value):
         return None
-    return any(int(ends[1]) <= port <= int(ends[2] or ends[1]) for ends in ranges if ends)
+    if key == "ct status":
+        return False if packet.state == "new" else None
+    facts = {"ct state": packet.state, "meta nfproto": f"ipv{packet.version}"}
+    if key in facts:
+        return value == facts[key]
+    return value in (packet.protocol, _PROTOCOL_NUMBERS[packet.protocol])
 
 
-def _has_address(values: Sequence[str], address: IPv4Address | IPv6Address | None) -> bool | None:
+def _is_type(key: str, value: str, packet: Packet) -> bool | None:
+    """Each packet of keel goes from one address to another, without an IPv6 routing header."""
+    if key == "rt type" or value in _FOR_MANY:
+        return False
+    if key == "fib daddr type" and packet.own_address:
+        return value == "local"
+    if key == "fib saddr type" and packet.hook == "input" and packet.interface != "lo":
+        return value == "unicast"
+    return None
+
+
+def _has_flags(condition: re.Match[str], packet: Packet) -> bool | None:
+    """The first packet of a connection has SYN. Whether it has the flags of ECN is unknown."""
+    mask, operator = condition["mask"] or condition["later_mask"], condition["operator"]
+    if packet.state != "new" or re.search("ecn|cwr", condition[0]):
+        return None
+    if operator == "! " or not (mask or operator):  # These forms ask for any of the flags.
+        return ("syn" in condition["set"]) != bool(operator)
+    own = "syn" if "syn" in (mask or "syn") else "0x0"
+    return (condition["set"] == own) != (operator == "!= ")
+
+
+def _is_port(value: str, port: int | None) -> bool | None:
+    if port is not None and (bound := re.fullmatch(r"([<>])(=?) (\d+)", value)):
+        limit = int(bound[3])
+        return bool(bound[2]) if port == limit else (port < limit) == (bound[1] == "<")
+    ends = re.fullmatch(r"(\d+)(?:-(\d+))?", value)
+    if port is None or ends is None:
+        return None
+    return int(ends[1]) <= port <= int(ends[2] or ends[1])
+
+
+def _is_address(value: str, address: Address | None, *, is_loopback: bool) -> bool | None:
     try:
-        networks = [ip_network(value) for value in values]
-    except ValueError:  # A named set, a range or a mask.
+        ends = [ip_network(end) for end in value.split("-")]
+    except ValueError:
         return None
-    return None if address is None else any(address in network for network in networks)
-
-
-def _has_interface(values: Sequence[str], name: str | None, is_not: Sequence[str]) -> bool | None:
-    if name is None:
-        return False if set(values) <= set(is_not) else None
-    if any(value.startswith("@") for value in values):
-        return None
-    return any(
-        name.startswith(value[:-1]) if value.endswith("*") else name == value for value in values
+    first, last = ends[0][0], ends[-1][-1]
+    if address:
+        return _is_between(address, first, last)
+    is_other = any(
+        _is_between(first, *other) and _is_between(last, *other) for other in _OTHER_ADDRESSES
     )
+    return False if is_other and not is_loopback else None
+
+
+def _is_between(address: Address, first: Address, last: Address) -> bool:
+    return address.version == first.version and int(first) <= int(address) <= int(last)
+
+
+def _is_interface(value: str, name: str | None, is_not: Sequence[str]) -> bool | None:
+    if name is None:
+        return False if value in is_not else None
+    return names_interface(value, name)
+
+
+def names_interface(value: str, name: str) -> bool:
+    """A value of a rule may end with a wildcard, as in `br-*`."""
+    return name.startswith(value[:-1]) if value.endswith("*") else name == value

@@ -26,6 +26,12 @@ OPAQUE = "meta mark 7 accept"
 """With this rule, the rules alone show no drop."""
 
 
+def add_link(node, name, address):
+    addresses = (ip_interface(address),)
+    link = Link(name=name, kind="", up=True, mtu=1500, addresses=addresses, routes=())
+    node.links.links[name] = link
+
+
 def result(world, check="firewall"):
     return next(one["result"] for one in diagnosis(world)["checks"] if one["name"] == check)
 
@@ -34,6 +40,63 @@ def test_the_result_is_ok_when_all_packets_have_passed(world):
     world.net.nodes["a"].machine.firewall += ruleset(OPAQUE, "udp dport 51820 accept")
     assert (result(world), codes(world)) == ("ok", [])
     assert "judge" not in typed(world, "a", "mesh doctor")[1]
+
+
+ONLY_SSH = """\
+table ip filter {
+\tchain INPUT {
+\t\ttype filter hook input priority filter; policy accept;
+\t\tct state related,established counter accept
+\t\tip protocol icmp counter accept
+\t\tiifname "lo" counter accept
+\t\tudp sport 123 counter accept
+\t\tip protocol tcp ct state new tcp dport 22 counter accept
+\t\tcounter reject with icmp type host-prohibited
+\t}
+
+\tchain FORWARD {
+\t\ttype filter hook forward priority filter; policy accept;
+\t\tcounter reject with icmp type host-prohibited
+\t}
+}
+"""
+"""The output of nft 1.1 for the rules of iptables-nft on a cloud's image."""
+REJECT = "counter reject with icmp type host-prohibited"
+
+
+@pytest.mark.parametrize("is_member", [False, True], ids=["before a join", "on a member"])
+def test_a_rule_for_answers_of_time_servers_does_not_hide_the_reject(world, is_member):
+    name = "a" if is_member else "new"
+    node = world.net.nodes[name] if is_member else world.node(name)
+    node.machine.firewall += ONLY_SSH
+    said = " ".join(typed(world, name, "mesh doctor")[1].split())
+    assert said.startswith("Found 1 problem.")
+    assert f"chain ip filter INPUT: {REJECT}" in said
+    assert "`iptables -t filter -I INPUT -p udp --dport 51820 -j ACCEPT`" in said
+
+
+@pytest.mark.parametrize(
+    ("condition", "is_closed"),
+    [
+        ("ip saddr 192.0.2.77", True),
+        ("ip saddr {peer}", False),
+        ("ip daddr 192.0.2.77", True),
+        ("udp sport 51820", False),
+        ('iifname "docker0"', True),
+        ('iifname "gone0"', True),
+        ('iifname "br-*"', True),
+        ('iifname "wan*"', False),
+        ('iifname "virbr0"', False),
+    ],
+)
+def test_an_accept_counts_only_if_a_peer_can_meet_it(world, condition, is_closed):
+    node, peer = world.net.nodes["a"], world.net.nodes["b"].machine.hosts[0].host
+    own = {"wan0": node.machine.hosts[0].host, "docker0": "172.17.0.1/16", "virbr0": f"{peer}/31"}
+    for name, address in own.items():
+        add_link(node, name, address)
+    rules = ONLY_SSH.replace("udp sport 123", condition.format(peer=peer))
+    node.machine.firewall += rules.replace('"lo"', '{ "lo", "keel0" }')
+    assert codes(world) == ["firewall-udp"] * is_closed
 
 
 def forwarding(rule, table="ip home", chain="prerouting"):
@@ -79,9 +142,7 @@ def test_a_blocklist_is_named_although_the_relayed_packets_pass(world):
 def test_a_rule_for_an_interface_counts_only_if_peers_arrive_there(world, interface, wanted):
     node = world.net.nodes["a"]
     for name, address in (("wan0", node.machine.hosts[0].host), ("lan0", "10.8.0.1")):
-        addresses = (ip_interface(address),)
-        link = Link(name=name, kind="", up=True, mtu=1500, addresses=addresses, routes=())
-        node.links.links[name] = link
+        add_link(node, name, address)
     node.machine.firewall += forwarding(f'iifname "{interface}" dnat to 10.8.0.9')
     assert result(world) == wanted
 
@@ -328,7 +389,9 @@ def test_the_packets_of_a_relayed_member_do_not_prove_a_new_relayed_packet(world
 
 def test_a_port_that_is_open_on_one_interface_only_is_found_before_a_join(fresh):
     rules = ('iifname "eth0" udp dport 51820 accept', "meta l4proto tcp accept")
-    fresh.node("a").machine.firewall += ruleset(*rules)
+    node = fresh.node("a")
+    add_link(node, "eth0", node.machine.hosts[0].host)
+    node.machine.firewall += ruleset(*rules)
     (finding,) = diagnosis(fresh)["findings"]
     assert "iifname keel0 udp dport 51820 accept`" in finding["remedy"]
 
