@@ -51,7 +51,7 @@ def show(host: Host) -> Report:
     spec = _read_spec(host, None if host.machine.is_root() else host.paths.spec)
     settings: tuple[Setting, ...] = ()
     try:
-        if host.machine.is_root():
+        if host.machine.is_root() and host.machine.runs_systemd():
             settings = spec_plan.settings(host, spec)
         notes = list(map(_describe_setting, settings))
     except KeelError as error:
@@ -100,7 +100,8 @@ def check(host: Host, *, file: Path | None) -> Report:
     path = Path("/dev/stdin") if file == Path("-") else file or host.paths.spec
     try:
         spec = _read_spec(host, path, needed=True)
-        is_member = host.machine.is_root() and store.load(host) is not None
+        is_running = host.machine.is_root() and host.machine.runs_systemd()
+        is_member = is_running and store.load(host) is not None
         if is_member:
             spec_file.refuse_emptied(host, spec)
     except SpecError as error:

@@ -14,7 +14,7 @@ from typing import TextIO
 from keel.cli import help_text, parser, render
 from keel.cli.command_tree import TREE
 from keel.cli.command_types import RESUME, Group, Report
-from keel.entrypoints import clone_guard
+from keel.entrypoints import chroot_guard, clone_guard
 from keel.ports import Host, Locks
 from keel.results.errors import (
     DeadlinePassed,
@@ -69,6 +69,7 @@ def _run(call: parser.Invocation, host: Host, stdout: TextIO, stderr: TextIO) ->
     failed = True  # This value stays if a bug ends the command.
     try:
         if needs_root:
+            chroot_guard.check(call, host)
             clone_guard.check(call, host)
         report = Report()  # A command may yield none.
         with _watching_changes(host) as watched:

@@ -15,6 +15,9 @@ class Machine(Protocol):
 
     def is_root(self) -> bool: ...
 
+    def runs_systemd(self) -> bool:
+        """Whether systemd has booted this root directory. That is not so in a chroot."""
+
     def underlay_endpoints(self, port: int) -> tuple[Endpoint, ...]:
         """The machine's global addresses outside any tunnel, each with that port."""
 

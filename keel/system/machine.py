@@ -92,6 +92,13 @@ class LinuxMachine:
     def is_root(self) -> bool:
         return os.geteuid() == 0
 
+    def runs_systemd(self) -> bool:
+        """A chroot may share /run with the rescue system, whose own systemd then is process 1."""
+        with contextlib.suppress(OSError):  # A unit's sandbox may not look at process 1.
+            if not self._root.samefile(self._root / "proc/1/root"):
+                return False
+        return (self._root / "run/systemd/system").is_dir()
+
     def ssh_sessions(self) -> tuple[IPv4Address | IPv6Address, ...]:
         """Read the remote addresses of sshd's established connections with `ss`.
 

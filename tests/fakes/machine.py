@@ -298,6 +298,7 @@ class FakeMachine:
     name: str = "node"
     hosts: tuple[Endpoint, ...] = ()
     root: bool = True
+    is_booted: bool = True
     tcp: str = "off"
     sessions: tuple[IPv4Address | IPv6Address, ...] = ()
     ntp: bool = False
@@ -338,6 +339,9 @@ class FakeMachine:
 
     def is_root(self) -> bool:
         return self.root
+
+    def runs_systemd(self) -> bool:
+        return self.is_booted
 
     def ssh_sessions(self) -> tuple[IPv4Address | IPv6Address, ...]:
         return self.sessions
