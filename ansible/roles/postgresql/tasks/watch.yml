@@ -2,13 +2,6 @@
 - name: Keep apt from restarting Patroni
   ansible.builtin.import_tasks: restrain_apt.yml
 
-- name: Create the directories for checks, and for the plugins of unattended upgrades
-  ansible.builtin.file:
-    path: "{{ item }}"
-    state: directory
-    mode: "0755"
-  loop: [/etc/keel/checks.d, /etc/unattended-upgrades/plugins]
-
 - name: Install the rules for automatic updates
   ansible.builtin.import_tasks: write_files.yml
   vars:
@@ -18,6 +11,12 @@
       - /etc/needrestart/conf.d/keel-postgresql.conf
       - /etc/unattended-upgrades/plugins/keel-postgresql.py
     _keel_pg_texts: "{{ query('file', *(_keel_pg_paths | map('basename')), rstrip=false) }}"
+
+- name: Create the directory for checks
+  ansible.builtin.file:
+    path: /etc/keel/checks.d
+    state: directory
+    mode: "0755"
 
 - name: Install the checks
   ansible.builtin.import_tasks: write_files.yml
