@@ -56,8 +56,8 @@ def status(
 ) -> Answer:
     """Show whether the mesh and etcd are working, the state of each member, and all warnings.
 
-    The first line is the verdict: whether all is well, how many members are up, whether etcd
-    serves, and how many more members can fail before writes stop.
+    The first line says whether etcd takes writes, how many more members can fail before writes
+    stop, whether all is well, and how many members are up.
 
     keel contacts every other member. A member is "up" if it responds. A member that does not
     respond is "suspect" at first, and "down" when no packet has arrived from it for 45 seconds.
@@ -72,8 +72,9 @@ def status(
     explains the codes in parentheses in /usr/share/doc/keel/docs/trouble.md. Advice concerns a mesh
     that works, and does not change the verdict.
 
-    With --wait, the mesh is ready when all members are up and connected, and every member that can
-    run etcd serves as a voter. The exit status is 4 if the mesh is not ready in time.
+    With --wait, the mesh is ready when all members are connected, and every member that can run
+    etcd serves as a voter. A member that neither votes nor relays may be off. The exit status is 4
+    if the mesh is not ready in time.
     """
     if watch and html:
         raise UsageError("--html cannot be combined with --watch")

@@ -26,7 +26,7 @@ _ORDER = re.compile(r"(?<!not )\brun `|\(see `", re.IGNORECASE)
 _REPORTS = re.compile(r" (?:then |there |on \S+ )?(?:shows|lists)\b")
 _NEXT_ACTION = re.compile(r", (?=then |and (?!on ))")
 _NEXT_CLAUSE = re.compile(r", | (?=and |or )")
-_NEEDLESS = re.compile(r"\b(run|and|then) this(?=$| on | there| again)", re.IGNORECASE)
+_NEEDLESS = re.compile(r"\b(run|and|then) this(?=$| on | there)", re.IGNORECASE)
 _TAKES_KEY = re.compile(r"keel mesh (?:replace|remove) .*--key FILE")
 
 

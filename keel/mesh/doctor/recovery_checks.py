@@ -82,8 +82,8 @@ def copies_elsewhere(others: Sequence[Member]) -> Check:
         "no member announces a destination in backup.copies",
         detail="no member copies etcd's snapshots to a place outside the mesh",
         remedy=(
-            "set backup.copies in the spec on a member that runs etcd. Then run `keel mesh sync`"
-            " and `keel mesh etcd backup now` there. See docs/backup.md"
+            "set backup.copies in the spec on a member that runs etcd. Then run"
+            " `keel mesh sync && keel mesh etcd backup now` there. See docs/backup.md"
         ),
     )
     return Check(Topic.COPIES, "no member makes copies", (found,))

@@ -179,6 +179,19 @@ def test_the_log_has_one_line_for_each_outage_even_a_short_one(back):
     assert lasting(back, options="--since 5m") == [second]
 
 
+def test_one_witness_reports_only_its_own_lack_of_contact(healthy):
+    healthy.net.partition("b", "acd")
+    for _ in range(2):
+        healthy.timers("b", seconds=0)
+        healthy.net.clock.sleep(50)
+        typed(healthy, "b", "mesh status")
+    healthy.timers("b", seconds=300)
+    healthy.net.heal()
+    healthy.find_paths(seconds=10)
+    healthy.timers("b", seconds=300)
+    assert texts(lasting(healthy)) == ["b had no contact with a, c and d; etcd had no leader on b"]
+
+
 def test_the_log_has_an_election_and_a_lost_quorum(healthy):
     world = healthy
     (leader,) = (row.name for row in collect_status(world.host("a")).overview if row.leader)

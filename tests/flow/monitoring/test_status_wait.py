@@ -1,10 +1,11 @@
 """`keel mesh status --wait` returns once the mesh is ready, and exits with 4 otherwise."""
 
+import pytest
+
 from keel.cli import status as cli
 from keel.mesh.monitoring.deciding import readiness
 from keel.mesh.reach.tolerance import LinkKind
 from keel.values.record_types import replace
-from tests.fakes.host import Nat
 from tests.flow.arranged import arranged, given
 from tests.flow.commands import document, typed
 from tests.flow.monitoring.status_kit import formed
@@ -45,6 +46,7 @@ def test_the_wait_ends_when_a_voter_serves_again(world):
     assert (status, 20 <= seconds < 60) == (0, True)
 
 
+@pytest.mark.simulated_hours
 def test_only_a_silent_voter_is_a_timeout(world):
     world.off("d")
     assert wait(world, "b")[0] == 0
@@ -66,11 +68,12 @@ def test_a_member_that_neither_votes_nor_relays_may_be_off(world):
     assert (url, "") in world.net.nodes["a"].alerts.taken
 
 
+@pytest.mark.simulated_hours
 def test_a_relay_without_etcd_is_critical_and_awaited(tmp_path):
     world = World(tmp_path)
     world.mesh("a", mode="cloud")
     for name in "bc":
-        world.node(name, nat=Nat.SYMMETRIC)
+        world.node(name, nat="random")
         world.admit(name)
     world.find_paths(seconds=60)
     document(world, "b", "mesh status")

@@ -195,7 +195,7 @@ def test_a_replaced_machine_is_first_sent_to_the_other_members(tmp_path):
         assert commands(hint)[:3] == ["mesh status --long", "mesh invite", "mesh join"]
         assert "split the mesh" in hint.partition("`keel mesh replace")[0]
     _, plan = document(world, "a", f"mesh replace b c --key {key(world)} --dry-run")
-    assert any("split the mesh" in " ".join(caution.split()) for caution in plan["cautions"])
+    assert any("splits the mesh" in " ".join(caution.split()) for caution in plan["cautions"])
 
 
 def test_no_invite_is_advised_while_the_new_machine_is_a_learner(tmp_path):

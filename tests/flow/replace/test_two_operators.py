@@ -10,6 +10,7 @@ from keel.mesh.membership.records import KeyRemoval
 from keel.mesh.recovery.consent import CONSENT_SECONDS
 from tests.flow.arranged import given
 from tests.flow.commands import document
+from tests.flow.held import warned
 from tests.flow.replace.replace_kit import (
     command,
     die,
@@ -121,10 +122,10 @@ def test_the_status_sends_the_operator_to_the_interrupted_command(world):
     interrupt_after_consent(world, "b")
 
     def place():
-        document(world, "c", "mesh status")
-        world.net.clock.sleep(60)
-        warnings = document(world, "c", "mesh status")[1]["warnings"]
-        return next(one["next"][-1]["on"] for one in warnings if one["next"])
+        warned(world, "c")
+        world.find_paths(seconds=60)
+        (down,) = (one for one in warned(world, "c") if one["code"] == "member-down")
+        return down["next"][-1]["on"]
 
     assert place() == "b"
     world.net.clock.sleep(CONSENT_SECONDS)

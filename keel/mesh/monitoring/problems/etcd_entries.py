@@ -111,8 +111,8 @@ ENTRIES: Mapping[Code, Entry] = {
     Code.ETCD_REMOVED: critical("this node was removed from the etcd cluster"),
     Code.ETCD_VOTER_SILENT: warning(
         "etcd on {subject} {detail}",
-        "run `keel mesh status` on {subject}, and follow its hints. `journalctl -u etcd` on"
-        " {subject} shows etcd's errors. If those commands hang, check the disk of {subject}",
+        "run `keel mesh status` on {subject}, and follow its hints. If it shows no cause, run"
+        " `journalctl -u etcd` there. If those commands hang, check the disk of {subject}",
         explained_by={Code.SIGNER_MOVED: When.SUCCESSOR_IS_UNVERIFIED},
     ),
     Code.ETCD_VOTERS_APART: warning(

@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from keel.mesh.monitoring.problems.codes import Code
 from keel.mesh.monitoring.problems.links import Links, When
-from keel.results.remedy import NextCommand
+from keel.results.remedy import Case, NextCommand
 
 HOLD = timedelta(minutes=5)
 """The usual delay of an alert, so that a restart does not cause one."""
@@ -120,8 +120,9 @@ class Problem(Struct, frozen=True, kw_only=True):
         """What a display shows of the remedy."""
         if not self.likely:
             return self.remedy
-        covers_loss = any(step.command in self.likely for step in self.next if step.only_if)
-        example = "" if covers_loss else ", such as a lost machine"
+        hidden = (step for step in self.next if step.command not in self.likely)
+        omits_loss = any(one.kind is Case.LOST for step in hidden for one in step.only_if)
+        example = ", such as a lost machine" if omits_loss else ""
         return f"{self.likely}. For other cases{example}, run `keel mesh status --long`"
 
     @property
