@@ -3,9 +3,9 @@
 import itertools
 import posixpath
 import re
-from html import unescape
 from pathlib import Path
 
+from code_blocks import mark_code
 from mkdocs.config.defaults import MkDocsConfig
 from mkdocs.structure.pages import Page
 from mkdocs.utils import get_relative_url
@@ -14,8 +14,6 @@ INDEX = "docs/index.md"
 MERMAID = "mermaid/dist/mermaid.min.js"
 SEARCH_WEIGHTS = {"Reference": 0.7, "Internals": 0.2}
 """The search ranks the pages of these sections of the index below the instructions."""
-FITS_A_PHONE = 30
-"""So many characters of code fit on a phone's line, also inside a list or a table."""
 
 
 def on_config(config: MkDocsConfig) -> None:
@@ -59,23 +57,10 @@ def on_page_content(html: str, page: Page, **_: object) -> str:
     """Unescape the bars in tables, and load Mermaid, which the theme would otherwise download."""
     html = re.sub(r"<td>.*</td>", lambda cell: cell[0].replace("\\|", "|"), html)
     html = re.sub(r"<table>.*?</table>", lambda table: label_cells(table[0]), html, flags=re.DOTALL)
-    html = re.sub(r"<pre.*?</pre>|<code>([^<]*)</code>", keep_words_whole, html, flags=re.DOTALL)
+    html = mark_code(html)
     if 'class="mermaid"' in html:
         html += f'<script src="{get_relative_url(MERMAID, page.url)}"></script>'
     return html
-
-
-def keep_words_whole(code: re.Match[str]) -> str:
-    """Mark the words of inline code for site.css, since CSS cannot forbid a break at a hyphen."""
-
-    def marked(word: re.Match[str]) -> str:
-        kind = "word" if len(unescape(word[0])) <= FITS_A_PHONE else "word long"
-        return f'<span class="{kind}">{word[0]}</span>'
-
-    if code[1] is None:
-        return code[0]
-    words = re.sub(r"\S*-\S*", marked, code[1])
-    return f"<code>{words}</code>"
 
 
 def label_cells(table: str) -> str:
