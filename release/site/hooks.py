@@ -11,7 +11,7 @@ from mkdocs.structure.pages import Page
 from mkdocs.utils import get_relative_url
 
 INDEX = "docs/index.md"
-MERMAID = "mermaid/dist/mermaid.min.js"
+DIAGRAM_SCRIPTS = ["mermaid/dist/mermaid.min.js", "diagrams.js"]
 SEARCH_WEIGHTS = {"Reference": 0.7, "Internals": 0.2}
 """The search ranks the pages of these sections of the index below the instructions."""
 
@@ -54,12 +54,13 @@ def indent_lists(markdown: str) -> str:
 
 
 def on_page_content(html: str, page: Page, **_: object) -> str:
-    """Unescape the bars in tables, and load Mermaid, which the theme would otherwise download."""
+    """Unescape the bars in tables, mark up tables and code, and load Mermaid for diagrams."""
     html = re.sub(r"<td>.*</td>", lambda cell: cell[0].replace("\\|", "|"), html)
     html = re.sub(r"<table>.*?</table>", lambda table: label_cells(table[0]), html, flags=re.DOTALL)
     html = mark_code(html)
-    if 'class="mermaid"' in html:
-        html += f'<script src="{get_relative_url(MERMAID, page.url)}"></script>'
+    if 'class="diagram"' in html:
+        for script in DIAGRAM_SCRIPTS:
+            html += f'<script defer src="{get_relative_url(script, page.url)}"></script>'
     return html
 
 

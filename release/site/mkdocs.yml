@@ -42,6 +42,6 @@ markdown_extensions:
   - pymdownx.escapeall
   - pymdownx.superfences:
       custom_fences:
-        - {name: mermaid, class: mermaid, format: !!python/name:pymdownx.superfences.fence_code_format ""}
+        - {name: mermaid, class: diagram, format: !!python/name:pymdownx.superfences.fence_div_format ""}
         # A block of `text` is a diagram or keel's output, which site.css does not wrap.
         - {name: text, class: sample, format: !!python/name:pymdownx.superfences.fence_code_format ""}

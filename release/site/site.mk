@@ -22,7 +22,7 @@ docs: $(MERMAID) $(DOCS_VENV)/done ## build the manual as a site in build/site, 
 	rm -rf build/pages
 	mkdir -p build/pages/mermaid
 	cp -r --parents $(SITE_FILES) build/pages
-	cp release/site/site.css build/pages
+	cp release/site/site.css release/site/diagrams.js build/pages
 	tar -xf $(MERMAID) -C build/pages/mermaid --strip-components=1 package/dist/mermaid.min.js package/LICENSE
 	$(DOCS_VENV)/bin/mkdocs build --config-file release/site/mkdocs.yml
 	@echo 'To read the site, run: python3 -m http.server --bind 127.0.0.1 --directory build/site'

@@ -125,7 +125,7 @@ def test_the_diagrams_are_drawn(tab, site, page):
     diagrams = (DOCS / f"{page}.md").read_text().count("```mermaid")
     assert diagrams
     tab.open(f"{site}docs/{page}.html")
-    wait_for(lambda: tab.each("div.mermaid", "e.offsetHeight > 100") == [True] * diagrams)
+    wait_for(lambda: tab.each(".diagram > svg", "e.clientHeight > 100") == [True] * diagrams)
     assert foreign_requests(tab, site) == []
 
 
