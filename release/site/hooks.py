@@ -7,13 +7,14 @@ from pathlib import Path
 
 from code_blocks import mark_code
 from mkdocs.config.defaults import MkDocsConfig
+from mkdocs.structure.nav import Navigation
 from mkdocs.structure.pages import Page
 from mkdocs.utils import get_relative_url
+from search_index import install_search
 
 INDEX = "docs/index.md"
 DIAGRAM_SCRIPTS = ["mermaid/dist/mermaid.min.js", "diagrams.js"]
-SEARCH_WEIGHTS = {"Reference": 0.7, "Internals": 0.2}
-"""The search ranks the pages of these sections of the index below the instructions."""
+PAGES: list[Page] = []
 
 
 def on_config(config: MkDocsConfig) -> None:
@@ -26,10 +27,7 @@ def on_config(config: MkDocsConfig) -> None:
         config.nav.append({heading: pages})
 
 
-def on_page_markdown(markdown: str, page: Page, **_: object) -> str:
-    section = "Internals" if "design" in page.url else page.parent and page.parent.title
-    if section in SEARCH_WEIGHTS:
-        page.meta["search"] = {"boost": SEARCH_WEIGHTS[section]}
+def on_page_markdown(markdown: str, **_: object) -> str:
     return indent_lists(markdown)
 
 
@@ -71,6 +69,9 @@ def label_cells(table: str) -> str:
     return re.sub("<td>", lambda _: f'<td data-column="{next(labels)}">', table)
 
 
+def on_nav(nav: Navigation, **_: object) -> None:
+    PAGES[:] = nav.pages
+
+
 def on_post_build(config: MkDocsConfig) -> None:
-    (worker,) = Path(config.site_dir).glob("assets/javascripts/workers/search.*.min.js")
-    worker.write_text(Path(__file__).with_name("search.js").read_text() + worker.read_text())
+    install_search(Path(config.site_dir), PAGES)

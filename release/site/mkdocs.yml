@@ -25,12 +25,8 @@ theme:
       scheme: slate
       toggle: {icon: material/weather-sunny, name: Use light colors}
 
-plugins:
-  - search:
-      # The theme searches for beginnings of words. With a stemmer, "firewall" would find nothing.
-      pipeline: [stopWordFilter, trimmer]
-      # By default a word in a heading counts 1000 times, and outweighs all other words of a question.
-      fields: {title: {boost: 5}}
+# The plugin lists the sections, and the theme shows the hits. ranking.js does the search.
+plugins: [search]
 
 markdown_extensions:
   - footnotes
