@@ -24,7 +24,7 @@ COMMAND = re.compile(
           | \\. | (?:\||&&)\n                        # an escaped character, or a continued line
           | (?!\ +\#) [^\n]
         )+)
-        (?P<comment>[^\n]*) \n?""",
+        (?P<comment>[^\n]*\n?)""",
     re.VERBOSE | re.DOTALL | re.MULTILINE,
 )
 SYNOPSIS = re.compile(r"keel [^\n]*\[--")

@@ -15,9 +15,13 @@ from tests.page.chromium import PHONE, chromium
 PAGES = ["index", *(f"docs/{one.stem}" for one in sorted(DOCS.glob("*.md")))]
 LAPTOP = 1280
 SHOWN_LINES = """(() => {
-    const range = document.createRange();
-    range.selectNodeContents(e);
-    return new Set([...range.getClientRects()].filter(box => box.width).map(box => box.top)).size;
+    const texts = document.createTreeWalker(e, NodeFilter.SHOW_TEXT), boxes = [];
+    while (texts.nextNode()) {
+        const range = document.createRange();
+        range.selectNodeContents(texts.currentNode);
+        boxes.push(...range.getClientRects());
+    }
+    return new Set(boxes.filter(box => box.width).map(box => box.top)).size;
 })()"""
 BROKEN_WORDS = r"""(() => {
     const texts = document.createTreeWalker(e, NodeFilter.SHOW_TEXT), broken = [];
