@@ -13,7 +13,8 @@ export function shown({ hits, telling, isAsked }) {
   return hits.map(({ location, score, page, title, text }) => {
     // In such a list the theme shows only a title, so the title brings the page's name and the excerpt.
     const heading = split(title);
-    const sentences = text.split(/(?<=\.)\s|<\/(?:p|pre|li)>/).map(split);
+    // An excerpt has no block of commands, because it would lack their warnings.
+    const sentences = text.replace(/<pre>.*?<\/pre>/gs, " ").split(/(?<=\.)\s|<\/(?:p|li)>/).map(split);
     const start = heading.some(isAsked) ? 0 : bestSentence(sentences, isAsked);
     const parts = [html(heading), `<small>${escaped(page)}</small>`, `<p>${html(excerpt(sentences.slice(start).flat()))}</p>`];
     return [{ location, score, title: parts.join(" "), text: "", terms }];

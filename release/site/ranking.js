@@ -18,7 +18,7 @@ const SAME_WORDS = 10;
 const OTHER_PRODUCT = 0.4;
 const NAMES_POSTGRESQL = /\b(postgres|pg|p?sql|patroni|(replicas?|standbys?|primary|tables?)\b)/;
 const MAY_MEAN_POSTGRESQL = /^(?!.*etcd).*\b(database|db\b|failover|replication|point in time|pitr|\w_\w)/;
-const MOST_HITS = 30;
+const MOST_HITS = 20;
 
 const terms = (notion) => [...notion.stems, ...notion.groups];
 const sum = (numbers) => numbers.reduce((total, number) => total + number, 0);
@@ -56,7 +56,8 @@ export class Search {
     const sentence = typed.join(" ");
     const asked = this.#synonyms.notions(this.#synonyms.joinParticles(typed));
     const scores = asked.map((notion) => this.#scores(notion));
-    const hits = this.#sections.map((section, id) => {
+    const hits = [...new Set(scores.flatMap((score) => [...score.keys()]))].map((id) => {
+      const section = this.#sections[id];
       const own = scores.map((score) => score.get(id)).filter(Boolean);
       const likeness = Math.max(...section.names.map((name) => share(name, asked) * share(asked, name)));
       const score =
@@ -69,7 +70,7 @@ export class Search {
       return { ...section, score };
     });
     return {
-      hits: hits.filter((hit) => hit.score).sort((a, b) => b.score - a.score).slice(0, MOST_HITS),
+      hits: hits.sort((a, b) => b.score - a.score).slice(0, MOST_HITS),
       telling: typed.filter(isTelling),
       isAsked: (word) => share(this.#synonyms.notions(words(word)), asked) > 0,
     };
