@@ -119,28 +119,18 @@ def restore(
 ) -> Report:
     """Restore etcd's keys and values from etcd's history, or from a snapshot.
 
-    etcd has the history of the last hour. Without FILE, --deleted and --before use that history,
-    on any voter. With neither option, the command only lists the last writes and their revisions.
-    If the history is too short, it names the member with the best snapshot. With FILE, both
-    options use the history in that snapshot.
+    --deleted and --before use etcd's history of the last hour, on any voter, or else the history in
+    FILE. With neither FILE nor these options, the command lists the last writes and their
+    revisions.
 
-    For a full restore, stop the programs that write to etcd, then run this command on one member.
-    etcd keeps running on all members.
+    With only FILE, keys that are not in the snapshot are deleted, so stop the programs that write
+    to etcd. On a terminal, the command asks before it deletes keys.
 
-    Keys that are not in the snapshot are deleted. On a terminal, the command asks before it deletes
-    keys. Keys with a lease, such as locks, are neither restored nor deleted without --leased-keys.
+    Keys with a protected prefix, such as Patroni's /service/keel/, do not change unless --prefix
+    begins with that prefix. See "Protected keys" in /usr/share/doc/keel/docs/backup.md.
 
-    Keys with a protected prefix do not change, unless --prefix begins with that prefix.
-    /service/keel/ is protected, because old keys of Patroni can cost commits of PostgreSQL. To
-    protect another prefix, store it as the value of a key below /keel/protected/.
-
-    To restore only a part of the data, use --prefix, --only-missing or both. All other keys keep
-    their current values, so programs that write only those keys may keep running.
-
-    The command first saves the current data in a new snapshot and prints its path. Restore that
-    snapshot to undo the restore.
-
-    If the restore is interrupted, run the same command again on the same member.
+    The command first saves the current data, and prints how to undo the restore. If it is
+    interrupted, run it again on the same member.
     """
     if file is None and (key or without_checksum):
         raise UsageError("--key and --without-checksum need FILE", command="keel mesh etcd restore")
