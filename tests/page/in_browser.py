@@ -211,7 +211,7 @@ def test_the_replacement_of_a_lost_majority_is_on_the_first_screen_of_a_phone(tm
     five = five_voters(tmp_path)
     for name in "cde":
         lose(five, name)
-    five.net.clock.sleep(1000)
+    five.timers("a", "b", seconds=500, rounds=2)
     show(page_of(five, "a"), width=PHONE)
     assert tab.each("h1") == ["etcd takes no writes from this node."]
     commands = tab.each("#warnings li > .remedy .command")
