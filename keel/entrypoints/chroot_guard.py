@@ -19,6 +19,6 @@ def check(call: Invocation, host: Host) -> None:
             "systemd is not running here, as in a rescue system's chroot",
             "boot this system, and run the command there. If it cannot boot, copy /var/lib/keel and"
             " /var/lib/keel-etcd to a safe place: they have this node's keys, its snapshots and"
-            " etcd's data. A running voter can restore that data with"
-            " `keel mesh etcd restore keel-etcd/data/member/snap/db --without-checksum`",
+            " etcd's data. If the cluster has lost its data, run `keel mesh etcd restore"
+            " keel-etcd/data/member/snap/db --without-checksum --dry-run` on a voter",
         )

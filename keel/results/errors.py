@@ -373,8 +373,8 @@ class DiskTrouble(KeelError):
                 )
             case errno.EROFS:
                 remedy = (
-                    f"make the file system writable (see `findmnt -T {place}`, and `dmesg` for disk"
-                    " errors), then run the same command again"
+                    f"run `findmnt -T {place}` to see the mount, and `dmesg` to see disk errors."
+                    " Make the file system writable, then run the same command again"
                 )
             case errno.EACCES | errno.EPERM:
                 remedy = (

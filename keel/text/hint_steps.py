@@ -22,7 +22,7 @@ _NOTE_LABEL = "keel: hint:"
 _SENTENCE = re.compile(r"(?:`[^`]*`|\"[^\"]*\"|(?!\.\s).)+", re.DOTALL)
 _CASE = re.compile(r"(?:if|otherwise|in any case|for other cases|to)\b", re.IGNORECASE)
 _QUOTED = re.compile(r"`([^`]+)`")
-_ORDER = re.compile(r"(?<!not )\brun `|\(see `", re.IGNORECASE)
+_ORDER = re.compile(r"(?<!not )\brun `", re.IGNORECASE)
 _REPORTS = re.compile(r" (?:then |there |on \S+ )?(?:shows|lists)\b")
 _NEXT_ACTION = re.compile(r", (?=then |and (?!on ))")
 _NEXT_CLAUSE = re.compile(r", | (?=and |or )")

@@ -162,7 +162,7 @@ def test_rename_moves_a_tree_and_never_over_another(tmp_path, files):
     "number, remedy",
     {
         "full": (errno.ENOSPC, "free some disk space"),
-        "read-only": (errno.EROFS, "make the file system writable"),
+        "read-only": (errno.EROFS, "Make the file system writable"),
         "not permitted": (errno.EACCES, "permissions"),
         "missing": (errno.ENOENT, "missing directory"),
         "broken": (errno.EIO, "dmesg"),

@@ -13,8 +13,7 @@ from keel.mesh.etcd.backup import compare as compare_flow, restore as restore_fl
 from keel.mesh.etcd.backup.compare import count_of
 from keel.mesh.etcd.backup.restore import LEASED, OLD_STATE, Survey
 from keel.mesh.etcd.backup.restore_protection import DECLARATIONS, MAX_PREFIX_BYTES
-from keel.mesh.etcd.backup.restore_record import Begun, Scope, shell_word, undo_command
-from keel.mesh.etcd.backup.restore_source import Request
+from keel.mesh.etcd.backup.restore_record import Begun, Request, Scope, shell_word, undo_command
 from keel.mesh.etcd.cluster import non_member
 from keel.mesh.node import store
 from keel.ports import Host
@@ -129,8 +128,8 @@ def restore(
     Keys with a protected prefix, such as Patroni's /service/keel/, do not change unless --prefix
     begins with that prefix. See "Protected keys" in /usr/share/doc/keel/docs/backup.md.
 
-    The command first saves the current data, and prints how to undo the restore. If it is
-    interrupted, run it again on the same member.
+    The command first saves the current data, and prints how to undo the restore. After
+    an interruption, run it again on the same member.
     """
     if file is None and (key or without_checksum):
         raise UsageError("--key and --without-checksum need FILE", command="keel mesh etcd restore")
@@ -241,7 +240,7 @@ def _how_to_undo(undo: Path, request: Request, *, is_readable: bool) -> str:
     hint = f"hint: to undo the restore, run `{command}`"
     if scope.only_missing:  # programs may have kept running, and the undo is an ordinary restore
         keys = "a key with the prefix" if scope.prefix else "any key"
-        hint += f". That command also reverts every later write to {keys}"
+        hint += f", which also reverts every later write to {keys}"
     return hint
 
 

@@ -67,8 +67,8 @@ def remedy(drops: Collection[Drop], match: Match, *, ufw_drops_ipv6: bool) -> st
     tables = [drop.table for drop in drops]
     if not tables:
         return (
-            "no nftables chain filters these packets. Run `iptables-legacy -S` and"
-            f" `ip6tables-legacy -S` to find the rule, and accept `{match.iptables}` before it"
+            "no nftables chain filters these packets. Run `iptables-legacy -S;"
+            f" ip6tables-legacy -S` to find the rule. Accept `{match.iptables}` before it"
         )
     if match.addresses and (name := next((t.name for t in tables if t.name in BANS), None)):
         ban = BANS[name].format(addresses=match.addresses)

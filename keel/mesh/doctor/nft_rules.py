@@ -25,7 +25,10 @@ _KEY = (
     r"|(?<!original )(?<!reply )ip6? [sd]addr|fib [sd]addr type|rt type|(?:meta )?pkttype"
     r"|(?:tcp|udp|th) [sd]port)"
 )
-_CONDITION = re.compile(rf"\b(?<!\. )(?P<keys>{_KEY}(?: \. {_KEY})*) (?!vmap |set |[.&] ){_VALUES}")
+_OUTSIDE_FIB = r"(?<!\. )(?<!addr )(?<!\. iif )(?<!\. mark )"  # as in `fib saddr . iif oif exists`
+_CONDITION = re.compile(
+    rf"\b{_OUTSIDE_FIB}(?P<keys>{_KEY}(?: \. {_KEY})*) (?!vmap |set |[.&] ){_VALUES}"
+)
 _FLAGS = r"(?:0x0|fin|syn|rst|psh|ack|urg|ecn|cwr)(?:(?:,| \| )[a-z]{3})*"
 _TCP_FLAGS = re.compile(
     rf"\btcp flags (?:& \(?(?P<mask>{_FLAGS})\)? )?(?P<operator>[!=]= |! )?(?P<set>{_FLAGS})"

@@ -83,19 +83,23 @@ def replace(
     """
     host = silence.remembering(host)
     with host.locks.hold(host.paths.replace_lock, what="`keel mesh replace`"):
-        found = replace_survey.begin(host, order)
-        if found.is_finished:
-            _release_earlier_run(host, found.node)
-            return Replaced(found=found, next_commands=_commands_after_removal(host, found, ()))
-        host.console.waiting("Synchronizing with the other members")
-        _synchronize(host, spec, found.node)
-        found = replace_survey.begin(host, order)  # The roster may have changed.
-        found = replace_survey.with_keys(host, order, found, earlier)
+        node = store.require(host)
+        may_have_consents = consent.in_force(host, node) == node.key
         try:
+            found = replace_survey.begin(host, order)
+            if found.is_finished:
+                _release_earlier_run(host, found.node)
+                return Replaced(found=found, next_commands=_commands_after_removal(host, found, ()))
+            host.console.waiting("Synchronizing with the other members")
+            _synchronize(host, spec, found.node)
+            found = replace_survey.begin(host, order)  # The roster may have changed.
+            found = replace_survey.with_keys(host, order, found, earlier)
+            node, may_have_consents = found.node, True
             found = _agree(host, spec, order, _once(confirm), found)
             result = _carry_out(host, spec, order, found)
         except KeelError:
-            _release_earlier_run(host, found.node)
+            if may_have_consents:
+                _release_earlier_run(host, node)
             raise
         consent.release(host, found.node, found.survivors)
     return result

@@ -28,7 +28,7 @@ def test_a_command_says_that_systemd_is_not_running_and_how_to_save_the_data(wor
     status, _, (error, hint) = typed(world, "a", line)
     assert (status, "systemd is not running" in error) == (3, True)
     database = (node.paths.etcd_data / "member/snap/db").relative_to(node.paths.root / "var/lib")
-    assert f"`keel mesh etcd restore {database} --without-checksum`" in hint
+    assert f"`keel mesh etcd restore {database} --without-checksum --dry-run`" in hint
 
 
 @pytest.mark.parametrize(

@@ -282,7 +282,7 @@ def test_a_drop_of_one_member_is_found_although_the_others_pass(world):
     finding = first(world)
     assert finding["code"] == "firewall-mesh"
     assert str(address) in finding["evidence"][0]
-    assert "`iptables-legacy -S`" in finding["remedy"]
+    assert "`iptables-legacy -S;" in finding["remedy"]
 
 
 @pytest.mark.parametrize(

@@ -69,6 +69,16 @@ def test_a_member_that_neither_votes_nor_relays_may_be_off(world):
 
 
 @pytest.mark.simulated_hours
+def test_a_voter_is_needed_even_if_it_no_longer_offers_etcd(world):
+    world.net.nodes["c"].overlay_etcd_installed = False
+    world.timers(seconds=60, rounds=2)
+    assert not world.loaded("a").view.by_key(world.loaded("c").key).capable
+    lose(world, "c")
+    assert document(world, "a", "mesh status")[1]["verdict"]["health"] == "critical"
+    assert wait(world, "a")[0] == 4
+
+
+@pytest.mark.simulated_hours
 def test_a_relay_without_etcd_is_critical_and_awaited(tmp_path):
     world = World(tmp_path)
     world.mesh("a", mode="cloud")

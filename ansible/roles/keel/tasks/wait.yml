@@ -1,5 +1,5 @@
 ---
-- name: Wait until all members are up, and etcd serves on them
+- name: Wait until the members are connected, and etcd serves on the voters
   keel.cluster.run:
     command: [mesh, status, --wait, "{{ keel_wait }}"]
     read_only: true

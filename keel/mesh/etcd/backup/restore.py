@@ -51,8 +51,8 @@ from keel.mesh.etcd.backup.compare import (
 from keel.mesh.etcd.backup.key_reader import prefix_range, read_all
 from keel.mesh.etcd.backup.restore_batches import Batch, batches
 from keel.mesh.etcd.backup.restore_protection import DECLARATIONS, Protection, declared
-from keel.mesh.etcd.backup.restore_record import Begun, Order, Scope
-from keel.mesh.etcd.backup.restore_source import Request, Source
+from keel.mesh.etcd.backup.restore_record import Begun, Order, Request, Scope
+from keel.mesh.etcd.backup.restore_source import Source
 from keel.mesh.etcd.backup.restore_writes import Writer
 from keel.mesh.etcd.backup.retries import RETRY_SECONDS, retried
 from keel.mesh.etcdstate.remedies import PATRONI_STEPS
@@ -287,8 +287,8 @@ def _check(host: Host, node: Node, request: Request, source: Source) -> Survey:
         survey.size_bytes += batch.size
     if survey.writes:
         restore_checks.require(host, node, demand)
-    elif scope.deleted and source.is_live and not survey.protected:
-        restore_history.require_no_older_deletion(host, node, scope)
+    elif scope.deleted and request.file is None:
+        restore_history.require_no_older_deletion(host, node, request)
     return survey
 
 

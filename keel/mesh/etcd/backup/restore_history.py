@@ -2,13 +2,14 @@
 
 from collections import Counter
 from collections.abc import Iterator
+from functools import partial
 from itertools import groupby, islice
 from pathlib import Path
 
 from keel.formats import codec
 from keel.mesh.etcd.backup import snapshot_search
 from keel.mesh.etcd.backup.compare import count_of, one_line, printable
-from keel.mesh.etcd.backup.restore_record import Scope, command_for
+from keel.mesh.etcd.backup.restore_record import Request, Scope, command_for
 from keel.mesh.etcd.backup.snapshot_search import Found, Result, Search
 from keel.mesh.membership.members import join_names
 from keel.mesh.node.store import Node
@@ -55,58 +56,65 @@ def _writes(keys: SnapshotContent, prefix: bytes) -> Iterator[str]:
             + (f" and {count_of(count - 1, 'more key')}" if count > 1 else "")
             for is_deletion, count in counts.items()
         )
-        yield f"  revision {revision}: {', '.join(parts)}"
+        age = "" if revision > keys.compacted else " (before the history)"
+        yield f"  revision {revision}{age}: {', '.join(parts)}"
 
 
 def _within(scope: Scope) -> str:
     return f" with the prefix {one_line(printable(scope.prefix))}" if scope.prefix else ""
 
 
-def require_revision(
-    host: Host, node: Node, scope: Scope, keys: SnapshotContent, file: Path | None
-) -> None:
-    """Raise Refused unless the history has the keys as they were before `scope.before`."""
+def require_revision(host: Host, node: Node, request: Request, keys: SnapshotContent) -> None:
+    """Raise Refused unless the history has the keys as they were before the chosen revision."""
+    scope = request.scope
     if not scope.before or is_enough(scope, keys):
         return
-    history = f"the history in {file}" if file else "etcd's history"
-    if scope.before > keys.revision:
-        listing = command_for(None, Scope(prefix=scope.prefix))
+    if request.file or scope.before > keys.revision:
+        # A file may be from another cluster, whose revisions mean nothing here.
+        history = f"the history in {request.file}" if request.file else "etcd's history"
         raise Refused(
             "restore-no-such-revision",
-            f"{history} ends at revision {keys.revision}, so it lacks revision {scope.before}",
-            run(listing, "to list the last writes with their revisions"),
+            f"{history} lacks revision {scope.before}. It begins after revision {keys.compacted},"
+            f" and ends at {keys.revision}",
+            run(command_for(None, Scope(prefix=scope.prefix)), "to list the cluster's last writes"),
         )
     result = snapshot_search.everywhere(host, node, Search(before=scope.before))
-    text = f"{history} reaches back only to revision {keys.compacted + 1}"
-    raise _use_snapshot(node, text, scope, result)
+    text = f"etcd's history reaches back only to revision {keys.compacted + 1}"
+    raise _use_snapshot(node, text, request, result)
 
 
-def require_no_older_deletion(host: Host, node: Node, scope: Scope) -> None:
+def require_no_older_deletion(host: Host, node: Node, request: Request) -> None:
     """etcd's history has nothing to recreate. Raise Refused if a snapshot may have something."""
-    result = snapshot_search.everywhere(host, node, Search(prefix=scope.prefix))
+    result = snapshot_search.everywhere(host, node, Search(prefix=request.scope.prefix))
     if result.best or result.unsearched:
-        text = f"etcd's history of the last hour has no deleted key{_within(scope)} to recreate"
-        raise _use_snapshot(node, text, scope, result)
+        text = f"etcd's recent history has no deleted key{_within(request.scope)} to recreate"
+        raise _use_snapshot(node, text, request, result)
 
 
-def _use_snapshot(node: Node, text: str, scope: Scope, result: Result) -> Refused:
-    steps = []
+def _use_snapshot(node: Node, text: str, request: Request, result: Result) -> Refused:
+    """An unsearched member comes first, because its snapshot may have newer values."""
+    scope = request.scope
+    command = partial(command_for, leased_keys=request.leased_keys)
+    steps = [
+        run("keel mesh etcd backup list", "to look for a better snapshot", on=name)
+        for name in result.unsearched
+    ]
     if result.best:
         name, file, found = result.best
         text += f". {name} has {_described(found, scope)}"
-        # The state of an older snapshot is the nearest that remains.
-        usable = replace(scope, before=0) if found.revision + 1 < scope.before else scope
-        steps.append(run(command_for(file, usable), on=Place.HERE if name == node.name else name))
+        place = Place.HERE if name == node.name else name
+        if found.revision + 1 < scope.before:  # This reverts more than the operator has asked for.
+            scope = replace(scope, before=0)
+            steps.append(run(f"{command(file, scope)} --dry-run", "to see the changes", on=place))
+        steps.append(run(command(file, scope), on=place))
     elif not result.unsearched:
         text += ", and no member has a snapshot of that time"
-        older = replace(scope, before=0)
-        steps.append(run(command_for(Path("COPY"), older) + " --key FILE", "with an older copy"))
+        older = command(Path("COPY"), replace(scope, before=0))
+        steps.append(
+            run(f"{older} --key FILE --dry-run", "with an older copy and the recovery key")
+        )
     if result.unsearched:
         text += f". keel could not search all snapshots of {join_names(result.unsearched)}"
-        steps += (
-            run("keel mesh etcd backup list", "to list its snapshots", on=name)
-            for name in result.unsearched
-        )
     return Refused("restore-history-gone", text, Remedy.of(*steps))
 
 

@@ -50,6 +50,17 @@ class Scope(StateRecord, frozen=True, kw_only=True):
         return self.deleted or self.before > 0
 
 
+class Request(Struct, frozen=True, kw_only=True):
+    file: Path | None = None
+    """None stands for the running etcd."""
+    key: Path | None = None
+    """The private key for an encrypted copy."""
+    without_checksum: bool = False
+    leased_keys: bool = False
+    without_undo: bool = False
+    scope: Scope = field(default_factory=Scope)
+
+
 class Begun(StateRecord, frozen=True, kw_only=True):
     """A restore that may have written some of its keys."""
 
@@ -211,7 +222,7 @@ def _options(scope: Scope, *, leased_keys: bool) -> str:
 def shell_word(raw: bytes) -> str:
     """Quote any bytes for a shell, in printable characters."""
     text = os.fsdecode(raw)
-    if text.isprintable():
+    if text.isprintable() and "`" not in text:  # Backquotes enclose the commands of a hint.
         return shlex.quote(text)
     return "$'" + "".join(f"\\x{byte:02x}" for byte in raw) + "'"
 

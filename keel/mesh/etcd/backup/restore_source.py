@@ -4,9 +4,10 @@ Every snapshot has etcd's history since its last compaction. So the history of t
 read from a snapshot too, which no compaction can shorten during the restore.
 
 Invariants:
-* A restore from the running etcd's history saves that snapshot before the checks, whose hints
-  may lead to a compaction. It deletes no other snapshot for that, and a dry run saves nothing.
-* The same command continues an interrupted restore from the snapshot that it began with.
+* A restore from the running etcd's history saves and protects that snapshot before the checks,
+  whose hints may lead to a compaction. A dry run saves nothing, nor does a run without differences.
+* Only its own snapshot continues an interrupted restore, and only if the operator names that file.
+  A newer history may be too short, and the old one may be of another incident.
 * A revision outside the history is refused, because the keys of that time would be incomplete.
 """
 
@@ -15,27 +16,18 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from msgspec import Struct, field
+from msgspec import Struct
 
 from keel.mesh.etcd.backup import encryption, restore_history, restore_record, retention, snapshots
-from keel.mesh.etcd.backup.compare import one_line, printable
+from keel.mesh.etcd.backup.compare import differences, one_line, printable
+from keel.mesh.etcd.backup.key_reader import read_all
 from keel.mesh.etcd.backup.restore_protection import DECLARATIONS, Declared, declared
-from keel.mesh.etcd.backup.restore_record import Scope
+from keel.mesh.etcd.backup.restore_record import Request, Scope
 from keel.mesh.node.store import Node
 from keel.ports import Host
 from keel.ports.snapshots import Selection, SnapshotContent
 from keel.results.errors import DiskTrouble, Refused
-
-
-class Request(Struct, frozen=True, kw_only=True):
-    file: Path | None = None
-    """None stands for the running etcd."""
-    key: Path | None = None
-    """The private key for an encrypted copy."""
-    without_checksum: bool = False
-    leased_keys: bool = False
-    without_undo: bool = False
-    scope: Scope = field(default_factory=Scope)
+from keel.values.types import LOCALHOST
 
 
 class Source(Struct, frozen=True, kw_only=True):
@@ -44,8 +36,6 @@ class Source(Struct, frozen=True, kw_only=True):
     """Only the keys with the request's prefix."""
     declarations: Declared
     """The protected prefixes that the snapshot declares."""
-    is_live: bool
-    """The snapshot was just taken from the running etcd."""
 
 
 @contextmanager
@@ -56,36 +46,46 @@ def opened(host: Host, node: Node, request: Request, *, saves: bool) -> Iterator
         prefixes=(scope.prefix, DECLARATIONS), before=scope.before, with_deleted=scope.deleted
     )
     _remove_leftover(host)
-    given = request.file or _interrupted(host, node, scope)
     with ExitStack() as stack:  # An open file stays readable after its removal.
-        if file := given:
+        if file := request.file:
             host.console.waiting("Reading the snapshot")
             with _decrypted(host, file, request.key) as plain:
                 keys = stack.enter_context(host.open_snapshot(plain, file, selection))
             _require_checksum(request, file, keys)
         else:
+            _refuse_interrupted(host, node, scope)
             with _copy_of_etcd(host) as file:
                 keys = stack.enter_context(host.open_snapshot(file, file, selection))
-                if saves and restore_history.is_enough(scope, keys):
+                if saves and restore_history.is_enough(scope, keys) and _differs(host, scope, keys):
                     file = snapshots.path(host, snapshots.add(host, file, keys.revision))
+                    snapshots.protect(host, {*snapshots.protected(host), file.name})
                     host.console.say(f"Saved etcd's history in the snapshot {file}.")
             restore_history.require_choice(host, scope, keys)
-        restore_history.require_revision(host, node, scope, keys, given)
+        restore_history.require_revision(host, node, request, keys)
         declarations = declared(keys.with_prefix(DECLARATIONS))
         keys.keep_only(scope.prefix)
         if request.file and scope.prefix and not len(keys):
             name = one_line(printable(scope.prefix))
             host.console.say(f"The snapshot has no key that begins with '{name}'.")
-        yield Source(file=file, keys=keys, declarations=declarations, is_live=given is None)
+        yield Source(file=file, keys=keys, declarations=declarations)
 
 
-def _interrupted(host: Host, node: Node, scope: Scope) -> Path | None:
-    """Return the snapshot of an interrupted restore from the same history."""
-    for begun in restore_record.unfinished(host, node.mesh):
-        file = host.paths.snapshots / begun.source
-        if scope.uses_history and begun.scope == scope and host.files.exists(file):
-            return file
-    return None
+def _refuse_interrupted(host: Host, node: Node, scope: Scope) -> None:
+    interrupted = (begun.scope for begun in restore_record.unfinished(host, node.mesh))
+    if scope.uses_history and scope in interrupted:
+        raise Refused(
+            "restore-unfinished",
+            "a restore with these options has not finished, and continues only from its snapshot",
+            restore_record.how_to_settle(host, node.mesh),
+        )
+
+
+def _differs(host: Host, scope: Scope, keys: SnapshotContent) -> bool:
+    etcd = host.etcd_at(LOCALHOST)
+    revision = etcd.count_keys(local=True).revision
+    live = read_all(etcd, host.clock, revision, prefix=scope.prefix, or_newer=True)
+    changes = differences(keys.with_prefix(scope.prefix), live)
+    return any(change.now is None or not scope.only_missing for change in changes)
 
 
 def _require_checksum(request: Request, file: Path, keys: SnapshotContent) -> None:

@@ -4,10 +4,12 @@ Each member reads its own snapshots, the newest first, and reports the first one
 
 Invariants:
 * A member that has not read every snapshot up to that one says so. No answer is not "none".
-* The channel does this work, so its memory and its time are bounded.
+* The channel does this work, so it limits its memory, and opens no snapshot after SEARCH_SECONDS.
 """
 
 from datetime import datetime
+from functools import partial
+from itertools import chain
 from pathlib import Path
 
 from msgspec import Struct
@@ -17,16 +19,16 @@ from keel.mesh.channel.handler_types import Request
 from keel.mesh.etcd.backup import snapshots
 from keel.mesh.etcd.backup.compare import differences
 from keel.mesh.etcd.backup.key_reader import read_all
+from keel.mesh.etcd.backup.restore_protection import DECLARATIONS, Protection, declared
 from keel.mesh.etcd.ca.health_probe import capable_others
 from keel.mesh.membership.records import SNAPSHOT_SEARCH
 from keel.mesh.node.store import Node
 from keel.ports import Deadline, Host
-from keel.ports.snapshots import Selection
+from keel.ports.snapshots import Selection, SnapshotContent
 from keel.results.errors import KeelError
 from keel.values.types import LOCALHOST
 
 SEARCH_SECONDS = 30.0
-"""After this time, a member opens no further snapshot."""
 MAX_NAMES_BYTES = 48 << 20
 
 
@@ -42,7 +44,7 @@ class Found(Struct, frozen=True, kw_only=True):
     taken: datetime
     revision: int
     missing: int = 0
-    """The number of keys without a lease that the snapshot has, and the cluster lacks."""
+    """The number of keys that a restore of the snapshot would recreate."""
 
 
 class Answer(Struct, frozen=True, kw_only=True):
@@ -97,7 +99,7 @@ def _search_here(host: Host, search: Search) -> Answer:
 def _examine(host: Host, taken: datetime, search: Search) -> Found | None:
     file = snapshots.path(host, taken)
     selection = Selection(
-        prefixes=() if search.before else (search.prefix,),
+        prefixes=() if search.before else (search.prefix, DECLARATIONS),
         with_deleted=True,
         max_bytes=MAX_NAMES_BYTES,
     )
@@ -105,9 +107,15 @@ def _examine(host: Host, taken: datetime, search: Search) -> Found | None:
         if search.before:
             is_early = keys.compacted < search.before
             return Found(taken=taken, revision=keys.revision) if is_early else None
-        etcd = host.etcd_at(LOCALHOST)
-        live = read_all(
-            etcd, host.clock, etcd.count_keys().revision, prefix=search.prefix, or_newer=True
-        )
-        missing = sum(one.now is None and not one.leased for one in differences(keys, live))
+        missing = _count_missing(host, keys, search.prefix)
         return Found(taken=taken, revision=keys.revision, missing=missing) if missing else None
+
+
+def _count_missing(host: Host, keys: SnapshotContent, prefix: bytes) -> int:
+    """Count the keys that a restore would recreate."""
+    etcd = host.etcd_at(LOCALHOST)
+    live = partial(read_all, etcd, host.clock, etcd.count_keys().revision, or_newer=True)
+    declarations = declared(chain(keys.with_prefix(DECLARATIONS), live(prefix=DECLARATIONS)))
+    protection = Protection(declarations, prefix)
+    changes = differences(keys.with_prefix(prefix), live(prefix=prefix))
+    return sum(not (one.now or one.leased or protection.against(one)) for one in changes)

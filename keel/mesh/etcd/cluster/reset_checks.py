@@ -15,7 +15,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from keel.mesh.etcd.backup.salvage import REVISION_BUMP
 from keel.mesh.etcd.ca.health_probe import Answers, Replies
 from keel.mesh.etcdmsg.cluster_messages import LogAnswer
-from keel.mesh.etcdstate.remedies import BEFORE_A_RESET, WITHOUT_DATA
+from keel.mesh.etcdstate.remedies import ABOUT_PATRONI, WITHOUT_DATA
 from keel.mesh.etcdstate.signer import (
     lost,
     lost_refusal,
@@ -162,7 +162,7 @@ def refuse_logs(
             f"if a member with data is switched off, follow {WITHOUT_DATA}. Otherwise run"
             " `keel mesh etcd backup list` on each member to find the newest snapshot. On that"
             " member, run `etcdutl snapshot restore FILE --data-dir /var/lib/keel-etcd/data`, where"
-            f" FILE is the snapshot. Then run this command on the same member. {BEFORE_A_RESET}",
+            f" FILE is the snapshot. Then {ABOUT_PATRONI}, and repeat the reset on that member",
         )
     if not logs:  # The data of all members was replaced by hand, so there is nothing to compare.
         return

@@ -136,8 +136,10 @@ def raise_alerts(state: State, failures: Failures) -> StepResult:
         host.units.start(ALERT_UNIT, block=False)
     last_pass.stamp(host, host.paths.alerts_checked)
     # The metrics are written last, so that their failure stops no alert.
-    write_textfile(host, now, warnings, found.gauges)
-    _refuse_if_unsent(host, alerts, channels, unit_failed=unit_failed)
+    try:
+        write_textfile(host, now, warnings, found.gauges)
+    finally:
+        _refuse_if_unsent(host, alerts, channels, unit_failed=unit_failed)
     if notices:
         return done("; ".join(notice.text for notice in notices))
     return nothing(f"no new alerts, {len(alerts.open)} open")

@@ -17,7 +17,8 @@ def awaited(status: Status) -> str | None:
     up = {row.name for row in status.overview if row.state is MemberState.UP}
     for row in status.overview:
         # A member beside the cluster may be off. If it relays, other members or paths are missing.
-        may_be_off = row.name not in capable and not row.is_self and bool(capable)
+        is_beside = row.name not in capable and row.etcd is EtcdState.NONE
+        may_be_off = is_beside and not row.is_self and bool(capable)
         if row.name not in up and not may_be_off:
             return f"{row.name} to be up"
     for path in status.paths:

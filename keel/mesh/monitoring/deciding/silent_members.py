@@ -5,6 +5,7 @@ from datetime import datetime, timedelta
 
 from keel.mesh.membership.members import join_names
 from keel.mesh.monitoring.deciding import path_warnings, site_outage, unreachable
+from keel.mesh.monitoring.deciding.etcd_report import EtcdReport
 from keel.mesh.monitoring.deciding.liveness import Liveness
 from keel.mesh.monitoring.deciding.mesh_report import MemberReport, MeshReport
 from keel.mesh.monitoring.problems.catalog import warn
@@ -74,15 +75,23 @@ def warning_about(mesh: MeshReport, report: MemberReport, now: datetime) -> Prob
         warning = replace(warning, since=now - timedelta(seconds=report.silent_seconds))
     if why := unreachable.why(mesh, report):
         warning = replace(warning, text=f"{name} is unreachable: {why}")
-    return warning if _is_needed(mesh, report) else replace(warning, severity=Severity.WARNING)
+    return warning
 
 
-def _is_needed(mesh: MeshReport, report: MemberReport) -> bool:
-    """Whether the member may vote, or may be a relay that others miss.
+def with_severity(warning: Problem, mesh: MeshReport, etcd: EtcdReport) -> Problem:
+    """A member that neither votes nor relays may be switched off."""
+    down = (one for one in mesh.members if one.member.display == warning.subject)
+    report = next(down, None) if warning.code == Code.MEMBER_DOWN else None
+    if report is None or _is_needed(mesh, etcd, report):
+        return warning
+    return replace(warning, severity=Severity.WARNING)
 
-    In a mesh without etcd, no member counts less than another.
-    """
-    if report.member.capable or not any(one.capable for one in mesh.node.view.members):
+
+def _is_needed(mesh: MeshReport, etcd: EtcdReport, report: MemberReport) -> bool:
+    """In a mesh without etcd, no member counts less than another."""
+    voters = {one.key for one in mesh.node.view.members if one.capable}
+    voters |= {entry.key for entry in etcd.members if entry.key}  # Their spec may have changed.
+    if report.member.key in voters or not voters:
         return True
     is_relay = any(report in unreachable.needed_for(mesh, other) for other in mesh.members)
     return is_relay or mesh.lacks_path

@@ -51,6 +51,7 @@ def detect(spec: Spec, mesh: MeshReport, etcd: EtcdReport, now: datetime) -> tup
     """Return the warnings, still without the remedies for disasters."""
     found = etcd_warnings.add_to(mesh_warnings(spec, mesh, now), spec, mesh, etcd, now)
     found = site_outage.add_to(found, mesh, etcd, now)
+    found = tuple(silent_members.with_severity(one, mesh, etcd) for one in found)
     found += tuple(disk_warnings.warnings(mesh.node.view, etcd))
     found += tuple(service_status.warnings(mesh, etcd))
     if etcd.unverified_successor and mesh.node.me:

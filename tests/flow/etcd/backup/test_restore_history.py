@@ -7,6 +7,7 @@ import pytest
 from keel.mesh.etcd.backup import snapshot_search, snapshots
 from keel.mesh.etcd.backup.restore_record import Scope
 from keel.results.errors import Exit
+from keel.spec.model import Backup
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed
 from tests.flow.etcd.backup.restore_kit import cluster, etcd, fill, interrupt, put, snapshot
@@ -41,8 +42,8 @@ def files(world, name="a"):
 
 
 def follow(world, error, *, on):
-    """Type the first command of an error's hint, which must name the member `on`."""
-    step = error["next"][0]
+    """Type the last command of an error's hint, which must name the member `on`."""
+    step = error["next"][-1]
     assert step["on"] == on
     name = "a" if on == "this node" else on
     command = step["command"].replace(
@@ -134,23 +135,37 @@ def test_before_with_only_missing_leaves_out_an_earlier_deletion(world):
     assert app(world) == {b"app/2": b"old"}
 
 
-@pytest.mark.parametrize("on_rerun", ["the same command", "the status's hint"])
-def test_an_interrupted_restore_continues_after_the_history_is_gone(world, on_rerun):
+def test_an_interrupted_restore_continues_from_its_snapshot_and_only_by_name(world):
     keys = fill(world)
     delete(world, *keys)
     interrupt(world, None, scope=Scope(only_missing=True, deleted=True))
     assert 0 < len(cluster(world).data) < len(keys)
     lose_history(world)
-    command = f"{RESTORE} --deleted"
-    if on_rerun == "the status's hint":
-        (command,) = re.findall(r"`keel (\S+ \S+ restore \S+ --deleted)`", status_text(world))
+    status, error = document(world, "a", f"{RESTORE} --deleted")
+    assert (status, error["rule"]) == (Exit.REFUSED, "restore-unfinished")
+    (command,) = re.findall(r"`keel (\S+ \S+ restore \S+ --deleted)`", error["remedy"])
+    assert command in typed(world, "a", "mesh status")[1]
     _, result = document(world, "a", command)
-    assert cluster(world).data == keys | {b"later": b"write"}
-    assert (result["unfinished"], "restore-unfinished" in status_text(world)) == (0, False)
+    assert (cluster(world).data, result["unfinished"]) == (keys | {b"later": b"write"}, 0)
 
 
-def status_text(world):
-    return typed(world, "a", "mesh status")[1]
+@pytest.mark.usefixtures("mistake")
+def test_a_wrong_prefix_leaves_no_snapshot(world):
+    before = files(world)
+    assert typed(world, "a", f"{RESTORE} --deleted --prefix typo/")[0] == Exit.DONE
+    assert files(world) == before
+
+
+def test_protected_keys_hide_no_snapshot(world):
+    put(world, OLD)
+    snapshots.take(world.host("b"))
+    delete(world, *OLD)
+    lose_history(world)
+    put(world, {b"/service/keel/sync": b"b"})
+    snapshots.take(world.host("c"))
+    delete(world, b"/service/keel/sync")
+    _, error = document(world, "a", f"{RESTORE} --deleted")
+    assert (follow(world, error, on="b"), app(world)) == (Exit.DONE, OLD)
 
 
 @pytest.mark.usefixtures("mistake")
@@ -159,6 +174,7 @@ def test_the_history_outlasts_a_refusal_whose_hint_compacts_it(world):
     assert typed(world, "a", UNDELETE)[0] == Exit.REFUSED
     world.etcd.full.clear()
     lose_history(world)
+    snapshots.take(world.host("a"), Backup(keep=1))
     _, error = document(world, "a", UNDELETE)
     assert (follow(world, error, on="this node"), app(world)) == (Exit.DONE, OLD | NEW)
 
@@ -190,6 +206,7 @@ def test_a_compacted_revision_is_refused_with_the_nearest_snapshot(world, is_aft
     snapshot(world)
     status, error = document(world, "a", f"{RESTORE} --prefix app/ --before {revision}")
     assert (status, "lacks the writes" in error["summary"]) == (Exit.REFUSED, not is_after)
+    assert error["next"][0]["command"].endswith("--dry-run") == (not is_after)
     assert follow(world, error, on="c" if is_after else "b") == Exit.DONE
     assert app(world) == OLD | ({b"app/4": b"good"} if is_after else {})
 
