@@ -132,7 +132,7 @@ def history(lab: Lab, report: Report) -> None:
     etcdcluster.etcdctl(lab, A, "compact", "--physical", str(newest))
     error = json.loads(lab.exec(A, [*command, "--json"], check=False).stdout)
     (step,) = error["next"]
-    lab.exec(Name(step["on"]), shlex.split(step["command"]))
+    lab.exec(Name(step["on"]), shlex.split(step["command"].removesuffix(" --dry-run")))
     is_back = (step["on"], count(lab, "/app/")) == (C, 6)
     report.expect(is_back, f"after a compaction, the hint recreates them: {error['summary']}")
     etcdcluster.query(lab, A, "del", "/app/", "--prefix")

@@ -86,6 +86,7 @@ def test_what_passes_a_chain_that_drops_by_default(rule, protocols):
         ("meta pkttype host", ""),
         ("fib daddr type multicast", "udp tcp"),
         ("fib saddr type local", "udp tcp"),
+        ("fib saddr . iif oif exists", ""),
         ("meta l4proto 47", "udp tcp"),
         ("sctp dport 9", "udp tcp"),
         ("esp spi 1", "udp tcp"),

@@ -99,7 +99,7 @@ def _revision(text: str) -> int:
     flag("--without-checksum", "accept a file that has no checksum, such as etcd's member/snap/db"),
     flag("--leased-keys", "also restore and delete keys that have a lease, such as locks"),
     flag("--without-undo", "continue if keel cannot read its snapshot of the current data"),
-    flag("--yes", "do not ask before deleting keys"),
+    flag("--yes", "do not ask for confirmation"),
 )
 def restore(
     host: Host,
@@ -148,7 +148,7 @@ def restore(
     )
 
     def confirm(survey: Survey) -> bool:
-        if not survey.counts["deleted"]:
+        if not (survey.counts["deleted"] or (before and survey.counts["changed"])):
             return False
         host.console.say(f"The restore will:\n{render.plan_list(survey.plan())}")
         if yes or not (sys.stdin and sys.stdin.isatty()):
@@ -163,8 +163,10 @@ def restore(
 
 
 def _ask(host: Host, survey: Survey) -> None:
-    deleted = count_of(survey.counts["deleted"])
-    if not prompt.agrees(host.console, f"the restore deletes {deleted}. Continue?"):
+    loss = f"deletes {count_of(survey.counts['deleted'])}"
+    if survey.scope.before:
+        loss = f"reverts {count_of(survey.counts['changed'])} and {loss}"
+    if not prompt.agrees(host.console, f"the restore {loss}. Continue?"):
         raise Refused(
             "restore-not-confirmed",
             "the restore was not confirmed, so no key was changed",
@@ -175,28 +177,6 @@ def _ask(host: Host, survey: Survey) -> None:
 def _restored(host: Host, result: restore_flow.Restored, request: Request) -> Report:
     counts, scope = result.survey.counts, request.scope
     totals: dict[str, Any] = {kind: counts[kind] for kind in ("back", "changed", "deleted")}
-    source = "the history" if scope.uses_history else "the snapshot"
-    if result.survey.writes:
-        what = "keys from the history" if scope.uses_history else source
-        text = (
-            f"Restored {what}: recreated {count_of(totals['back'])},"
-            f" reverted {count_of(totals['changed'])} and deleted {count_of(totals['deleted'])}."
-        )
-    elif result.survey.protected:
-        leased = " and keys with a lease" if counts[LEASED] else ""
-        text = f"Nothing to do: only protected keys{leased} differ from {source}."
-    elif counts[LEASED]:
-        text = f"Nothing to do: only keys with a lease differ from {source}."
-    elif scope.only_missing:
-        keys = "key with the prefix" if scope.prefix else f"key of {source}"
-        text = f"Nothing to do: no {keys} is missing."
-    elif scope.before:
-        keys = "key with the prefix" if scope.prefix else "key"
-        text = f"Nothing to do: every {keys} is as it was before revision {scope.before}."
-    elif scope.prefix:
-        text = "Nothing to do: no key with the prefix differs from the snapshot."
-    else:
-        text = "Nothing to do: the cluster already has the snapshot's data."
     notes = [f"left {keys} unchanged" for _, keys in result.survey.kept()]
     # A full restore gets no such hint, because nothing shows that the operator wants these keys.
     if scope.prefix and (kept := result.survey.protected.keys() - {DECLARATIONS}):
@@ -212,6 +192,11 @@ def _restored(host: Host, result: restore_flow.Restored, request: Request) -> Re
             f"skipped {skipped} with a lease. Their programs must register again, as keel does for"
             " a declared service. With --leased-keys, such keys return for only one TTL"
         )
+    if scope.deleted and result.survey.writes and not request.file:
+        notes.append(
+            "etcd's history may lack deletions that are older than an hour. To search the members'"
+            " snapshots for those, run the same command again"
+        )
     if result.interrupted:
         notes.append(f"saved the data from after the interruption in {result.interrupted}")
     if result.undo and (result.survey.writes or result.interrupted):
@@ -220,7 +205,7 @@ def _restored(host: Host, result: restore_flow.Restored, request: Request) -> Re
     notes += next_steps.as_notes(next_steps.delete_key(request.key))
     return report(
         "keel.restore/1",
-        text,
+        _summary(result.survey, request),
         **totals,
         skipped=counts[LEASED],
         protected=result.survey.protected.total(),
@@ -230,6 +215,34 @@ def _restored(host: Host, result: restore_flow.Restored, request: Request) -> Re
         only_missing=scope.only_missing,
         notes=notes,
     )
+
+
+def _summary(survey: Survey, request: Request) -> str:
+    counts, scope = survey.counts, request.scope
+    source = "the snapshot" if request.file else "the history"
+    if survey.writes:
+        what = source if request.file else "keys from the history"
+        return (
+            f"Restored {what}: recreated {count_of(counts['back'])},"
+            f" reverted {count_of(counts['changed'])} and deleted {count_of(counts['deleted'])}."
+        )
+    key = "key with the prefix" if scope.prefix else "key"
+    if survey.protected:
+        leased = " and keys with a lease" if counts[LEASED] else ""
+        reason = f"only protected keys{leased} differ from {source}"
+    elif counts[LEASED]:
+        reason = f"only keys with a lease differ from {source}"
+    elif scope.deleted and not request.file:
+        reason = f"neither etcd's history nor a snapshot has a missing {key}"
+    elif scope.only_missing:
+        reason = f"no {key if scope.prefix else f'key of {source}'} is missing"
+    elif scope.before:
+        reason = f"every {key} is as it was before revision {scope.before}"
+    elif scope.prefix:
+        reason = "no key with the prefix differs from the snapshot"
+    else:
+        reason = "the cluster already has the snapshot's data"
+    return f"Nothing to do: {reason}."
 
 
 def _how_to_undo(undo: Path, request: Request, *, is_readable: bool) -> str:

@@ -20,6 +20,7 @@ from keel.results.remedy import Place, Remedy, run
 from keel.values.record_types import replace
 
 WRITES_SHOWN = 20
+REPEATS_SHOWN = 3  # A program's heartbeat would otherwise fill the list.
 
 
 def is_enough(scope: Scope, keys: SnapshotContent) -> bool:
@@ -32,7 +33,8 @@ def require_choice(host: Host, scope: Scope, keys: SnapshotContent) -> None:
     if scope.uses_history:
         return
     if writes := list(islice(_writes(keys, scope.prefix), WRITES_SHOWN)):
-        host.console.say("\n".join((f"The last writes{_within(scope)}:", *reversed(writes))))
+        title = f"The last writes{_within(scope)}, and at most {REPEATS_SHOWN} of the same keys:"
+        host.console.say("\n".join((title, *reversed(writes))))
     deleted = Scope(prefix=scope.prefix, only_missing=True, deleted=True)
     raise Refused(
         "restore-nothing-chosen",
@@ -45,19 +47,22 @@ def require_choice(host: Host, scope: Scope, keys: SnapshotContent) -> None:
 
 def _writes(keys: SnapshotContent, prefix: bytes) -> Iterator[str]:
     """Yield one line for each revision, the newest first."""
+    seen: Counter[str] = Counter()
     for revision, group in groupby(keys.writes(prefix), key=lambda write: write.revision):
         counts: Counter[bool] = Counter()
         first = {}
         for write in group:
             counts[write.is_deletion] += 1
             first[write.is_deletion] = write.key
-        parts = (
+        text = ", ".join(
             f"{'deleted' if is_deletion else 'wrote'} {one_line(printable(first[is_deletion]))}"
             + (f" and {count_of(count - 1, 'more key')}" if count > 1 else "")
             for is_deletion, count in counts.items()
         )
         age = "" if revision > keys.compacted else " (before the history)"
-        yield f"  revision {revision}{age}: {', '.join(parts)}"
+        seen[text] += 1
+        if seen[text] <= REPEATS_SHOWN:
+            yield f"  revision {revision}{age}: {text}"
 
 
 def _within(scope: Scope) -> str:
@@ -78,7 +83,9 @@ def require_revision(host: Host, node: Node, request: Request, keys: SnapshotCon
             f" and ends at {keys.revision}",
             run(command_for(None, Scope(prefix=scope.prefix)), "to list the cluster's last writes"),
         )
-    result = snapshot_search.everywhere(host, node, Search(before=scope.before))
+    result = snapshot_search.everywhere(
+        host, node, Search(prefix=scope.prefix, before=scope.before)
+    )
     text = f"etcd's history reaches back only to revision {keys.compacted + 1}"
     raise _use_snapshot(node, text, request, result)
 
@@ -92,36 +99,34 @@ def require_no_older_deletion(host: Host, node: Node, request: Request) -> None:
 
 
 def _use_snapshot(node: Node, text: str, request: Request, result: Result) -> Refused:
-    """An unsearched member comes first, because its snapshot may have newer values."""
-    scope = request.scope
+    """The hint is a dry run, because a snapshot may revert more than the operator has asked for."""
+    scope, steps = request.scope, []
     command = partial(command_for, leased_keys=request.leased_keys)
-    steps = [
-        run("keel mesh etcd backup list", "to look for a better snapshot", on=name)
-        for name in result.unsearched
-    ]
+    if result.unsearched:  # Their snapshots may have newer values, so they come first.
+        names = join_names(result.unsearched)
+        text += f". keel could not search all snapshots of {names}"
+        steps.append(Remedy.of(f"start {names} if necessary, and try again"))
+        why = "if this error remains"
+        steps += (run("keel mesh etcd backup list", why, on=name) for name in result.unsearched)
     if result.best:
         name, file, found = result.best
         text += f". {name} has {_described(found, scope)}"
+        usable = replace(scope, before=0) if found.revision + 1 < scope.before else scope
         place = Place.HERE if name == node.name else name
-        if found.revision + 1 < scope.before:  # This reverts more than the operator has asked for.
-            scope = replace(scope, before=0)
-            steps.append(run(f"{command(file, scope)} --dry-run", "to see the changes", on=place))
-        steps.append(run(command(file, scope), on=place))
+        steps.append(run(f"{command(file, usable)} --dry-run", "to see the changes", on=place))
+        steps.append(Remedy.of("if they are right, repeat that command without --dry-run"))
     elif not result.unsearched:
-        text += ", and no member has a snapshot of that time"
+        text += ", and no member has a snapshot with such keys"
         older = command(Path("COPY"), replace(scope, before=0))
-        steps.append(
-            run(f"{older} --key FILE --dry-run", "with an older copy and the recovery key")
-        )
-    if result.unsearched:
-        text += f". keel could not search all snapshots of {join_names(result.unsearched)}"
+        why = "with an older copy and the recovery key"
+        steps.append(run(f"{older} --key FILE --dry-run", why))
     return Refused("restore-history-gone", text, Remedy.of(*steps))
 
 
 def _described(found: Found, scope: Scope) -> str:
     snapshot = f"a snapshot of {codec.format_time(found.taken)}"
     if scope.deleted:
-        return f"{snapshot} with {count_of(found.missing, 'such key')}"
+        return f"{snapshot} with {count_of(found.missing, 'such key')}, as they were then"
     if found.revision + 1 < scope.before:
         return f"{snapshot}, which lacks the writes after revision {found.revision}"
     return f"{snapshot} with that part of the history"

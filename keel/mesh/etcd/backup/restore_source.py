@@ -144,7 +144,7 @@ def _temporary(host: Host, size_bytes: int, purpose: str) -> Iterator[Path]:
                     "snapshot-no-room",
                     f"{purpose} needs {needed >> 20} MB of disk space, including a reserve"
                     f" for etcd. Only {free >> 20} MB are free",
-                    f"free some space (see `df -h {host.paths.snapshots}`), then retry",
+                    f"free some space (see `df -h {host.paths.snapshots}`), or use another voter",
                 )
             yield directory / "snapshot.db"
         finally:

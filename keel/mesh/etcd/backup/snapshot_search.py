@@ -33,8 +33,7 @@ MAX_NAMES_BYTES = 48 << 20
 
 
 class Search(Struct, frozen=True, kw_only=True):
-    """With `before`, asks for the keys from before that revision. Otherwise it asks for keys with
-    `prefix` that the cluster lacks."""
+    """Asks for keys with `prefix`: from `before` a revision, or else those that are missing."""
 
     prefix: bytes = b""
     before: int = 0
@@ -99,14 +98,14 @@ def _search_here(host: Host, search: Search) -> Answer:
 def _examine(host: Host, taken: datetime, search: Search) -> Found | None:
     file = snapshots.path(host, taken)
     selection = Selection(
-        prefixes=() if search.before else (search.prefix, DECLARATIONS),
+        prefixes=(search.prefix, DECLARATIONS),
         with_deleted=True,
         max_bytes=MAX_NAMES_BYTES,
     )
     with host.open_snapshot(file, file, selection) as keys:
         if search.before:
-            is_early = keys.compacted < search.before
-            return Found(taken=taken, revision=keys.revision) if is_early else None
+            helps = keys.compacted < search.before and any(keys.with_prefix(search.prefix))
+            return Found(taken=taken, revision=keys.revision) if helps else None
         missing = _count_missing(host, keys, search.prefix)
         return Found(taken=taken, revision=keys.revision, missing=missing) if missing else None
 

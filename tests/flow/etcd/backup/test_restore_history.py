@@ -12,6 +12,7 @@ from tests.flow.arranged import given
 from tests.flow.commands import document, typed
 from tests.flow.etcd.backup.restore_kit import cluster, etcd, fill, interrupt, put, snapshot
 from tests.flow.growing import empty_with_a_past
+from tests.flow.reconcile.shared_settings_kit import on_terminal
 
 world = given(empty_with_a_past)
 
@@ -49,7 +50,8 @@ def follow(world, error, *, on):
     command = step["command"].replace(
         "/a/var/", f"/{name}/var/"
     )  # Each fake has a root of its own.
-    return typed(world, name, command.removeprefix("keel "))[0]
+    assert command.endswith(" --dry-run")
+    return typed(world, name, command.removeprefix("keel ").removesuffix(" --dry-run"))[0]
 
 
 @pytest.fixture
@@ -68,10 +70,7 @@ def test_any_voter_recreates_the_deleted_keys_with_their_last_values(world, on):
     status, said, notes = typed(world, on, UNDELETE)
     assert (status, cluster(world).data) == (Exit.DONE, OLD | NEW)
     assert said.startswith("Restored keys from the history: recreated 3 keys, reverted 0")
-    assert typed(world, on, UNDELETE)[:2] == (
-        0,
-        "Nothing to do: no key with the prefix is missing.",
-    )
+    assert typed(world, on, UNDELETE)[1].startswith("Nothing to do: neither etcd's history nor")
     (undo,) = re.findall("to undo the restore, run `keel (.*?)`", "\n".join(notes))
     assert (typed(world, on, undo)[0], app(world)) == (Exit.DONE, {})
 
@@ -125,6 +124,31 @@ def test_the_listed_revision_undoes_a_bad_write_and_the_later_ones(world):
     assert typed(world, "b", command)[0] == Exit.DONE
     assert cluster(world).data == OLD | {b"other": b"new"}
     assert typed(world, "b", command)[1].startswith("Nothing to do: every key with the prefix is")
+
+
+def test_a_heartbeat_does_not_hide_the_bad_write(world):
+    put(world, {b"config": b"bad"})
+    for number in range(30):
+        put(world, {b"beat": b"%d" % number})
+    typed(world, "a", RESTORE)
+    assert world.host("a").console.said[-1].count("wrote ") == 4
+
+
+def test_a_terminal_asks_before_later_writes_are_reverted(world):
+    put(world, OLD)
+    put(world, {b"app/1": b"bad"})
+    line = f"{RESTORE} --before {cluster(world).revision}"
+    assert (on_terminal(world, "a", line, "n\n")[0], app(world)[b"app/1"]) == (Exit.REFUSED, b"bad")
+
+
+def test_a_snapshot_without_the_prefix_is_not_offered(world):
+    snapshot(world)
+    put(world, OLD)
+    put(world, NEW)
+    revision = cluster(world).revision
+    lose_history(world)
+    _, error = document(world, "a", f"{RESTORE} --prefix app/ --before {revision}")
+    assert error["summary"].endswith("no member has a snapshot with such keys")
 
 
 def test_before_with_only_missing_leaves_out_an_earlier_deletion(world):
@@ -189,7 +213,7 @@ def test_without_a_history_the_hint_names_the_last_snapshot_that_has_the_keys(wo
     snapshots.take(world.host("c"))
     status, error = document(world, "a", f"{UNDELETE} --dry-run")
     assert (status, error["rule"]) == (Exit.REFUSED, "restore-history-gone")
-    assert re.search(r"\. b has a snapshot of \S+ with 3 such keys$", error["summary"])
+    assert re.search(r"\. b has a snapshot of \S+ with 3 such keys", error["summary"])
     assert (follow(world, error, on="b"), app(world)) == (Exit.DONE, OLD | NEW)
 
 
@@ -206,7 +230,6 @@ def test_a_compacted_revision_is_refused_with_the_nearest_snapshot(world, is_aft
     snapshot(world)
     status, error = document(world, "a", f"{RESTORE} --prefix app/ --before {revision}")
     assert (status, "lacks the writes" in error["summary"]) == (Exit.REFUSED, not is_after)
-    assert error["next"][0]["command"].endswith("--dry-run") == (not is_after)
     assert follow(world, error, on="c" if is_after else "b") == Exit.DONE
     assert app(world) == OLD | ({b"app/4": b"good"} if is_after else {})
 
