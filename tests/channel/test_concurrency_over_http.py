@@ -178,7 +178,7 @@ def test_slow_requests_leave_a_third_of_the_threads_free():
     threads = Limits().threads
     lasting = [kind.bound.at_once or 0 for kind in LASTING.values()]
     assert sum(lasting) + (JOINS.at_once or 0) <= threads - threads // 3
-    assert set(LASTING) == {"replace", "report", "log", "terms", "reset"}
+    assert set(LASTING) == {"replace", "report", "log", "terms", "reset", "snapshot-search"}
 
 
 def test_requests_that_start_a_pass_have_the_rate_limit_of_passes():

@@ -39,7 +39,7 @@ class Limits(Struct, frozen=True, kw_only=True):
     answer_seconds: float = 30.0
     idle_seconds: float = 30.0
     poll_seconds: float = 1.0
-    threads: int = 18
+    threads: int = 21
     source_rate: Rate = SOURCE_RATE
     total_rate: Rate = TOTAL_RATE
 

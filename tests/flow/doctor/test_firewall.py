@@ -72,7 +72,7 @@ def test_a_rule_for_answers_of_time_servers_does_not_hide_the_reject(world, is_m
     said = " ".join(typed(world, name, "mesh doctor")[1].split())
     assert said.startswith("Found 1 problem.")
     assert f"chain ip filter INPUT: {REJECT}" in said
-    assert "`iptables -t filter -I INPUT -p udp --dport 51820 -j ACCEPT`" in said
+    assert ": iptables -t filter -I INPUT -p udp --dport 51820 -j ACCEPT" in said
 
 
 @pytest.mark.parametrize(

@@ -209,7 +209,7 @@ def test_doctor_reports_a_wrong_clock_unless_it_is_accepted(alone, accept):
     assert document["clock"]["right"] is accept
     assert ("(clock-wrong)" in report.text) is not accept
     assert ("Accepted" in report.text) is accept
-    assert ("`keel mesh doctor --accept-clock`" in report.text) is not accept
+    assert (" keel mesh doctor --accept-clock\n" in report.text) is not accept
 
 
 # --- flows that check the clock before they issue a certificate
