@@ -88,7 +88,7 @@ check: lab-deps ## run lint, the quick tests, the packages, real etcd and the ma
 # The other checks run one after the other beside the scenarios. More of them at once would prolong
 # the scenarios, whose appliances use CPU time for as long as they run. The guests of
 # scenarios-kernel have virtual clocks and a low priority, so they use the CPU time that is left.
-# They take turns with the slower tests on fakes, because both together would take too long.
+# They take turns with the sequences and the slower tests, because any two would take too long.
 .PHONY: check-rest scenarios-rest beside-scenarios other-checks
 check-rest: lab-venv ## run what `make check-all` adds to `make check`
 	@$(INSTALL_BROWSER)
@@ -104,7 +104,11 @@ scenarios-rest:
 	netns/check --rest
 
 beside-scenarios: other-checks
-	nice $(MAKE) --jobs=1 sequences image-test-third
+	shard=$$(netns/plan shard); if ((shard % 4 == 1)); then \
+		nice $(MAKE) image-test-third; \
+	else \
+		nice $(MAKE) sequences; \
+	fi
 
 other-checks:
 	$(MAKE) --jobs=1 database-test page-test docs-test lint-certificates lint-alerts tour
