@@ -74,7 +74,8 @@ def test_every_member_shows_the_phase(world):
     for command in ("mesh status", "mesh etcd status"):
         _, out, _ = typed(world, "b", command)
         assert "root rotation: switched since " in out
-        assert ", waiting for you\n  hint: run `keel mesh etcd rotate-ca` on a " in out
+        assert ", waiting for you\n  hint: Run on a to see the next step:\n" in out
+        assert "\n      keel mesh etcd rotate-ca\n" in f"{out}\n"
     assert document(world, "b", "mesh etcd status")[1]["rotation"]["phase"] == "switched"
 
 
