@@ -17,6 +17,7 @@ from keel.mesh.monitoring.deciding.status_document import (
     Status,
 )
 from keel.mesh.monitoring.deciding.verdict import ClusterState, EtcdState
+from keel.text import hint_steps
 
 _SOURCES = {
     Source.STALE: "This node sees no leader. The list below is its own copy, and may be outdated.",
@@ -68,6 +69,10 @@ def _ipv4_text(found: Status) -> str:
     return render.table(("NAME", f"ADDRESS IN {found.mesh.ipv4_range}"), rows)
 
 
+def _with_hint(text: str, hint: str) -> str:
+    return "\n".join((text, *hint_steps.lines(hint, label="  hint:")))
+
+
 def cluster_paragraphs(found: Status) -> Iterator[str]:
     """Return the output of `keel mesh etcd status`."""
     etcd = found.etcd
@@ -76,11 +81,11 @@ def cluster_paragraphs(found: Status) -> Iterator[str]:
         yield _without_etcd(found)
     if etcd.fault_tolerance_limited_by is not None:
         limit = limited_tolerance(etcd.fault_tolerance_limited_by)
-        yield f"advice: {limit.text}\n  hint: {limit.remedy}"
+        yield _with_hint(f"advice: {limit.text}", limit.remedy)
     if found.rotation is not None:
         # Without a signer, the warning signer-lost has the next step.
-        hint = f"\n  hint: {rotation_hint(etcd.signer)}" if etcd.signer else ""
-        yield rotation_text(found.rotation) + hint
+        hint = rotation_hint(etcd.signer) if etcd.signer else ""
+        yield _with_hint(rotation_text(found.rotation), hint)
     rows = [
         (certificate.kind, codec.format_time(certificate.not_after), certificate.serial)
         for certificate in etcd.certificates

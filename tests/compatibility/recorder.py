@@ -44,10 +44,10 @@ def record(sequence, target):
         commands.append(("mesh status", 0, document))
         return document
 
-    def write_textfile(host, now, warnings, gauges):
+    def write_textfile(host, now, warnings, gauges, **options):
         alerts.update((one.code, one.severity, one.subject) for one in warnings)
         metrics.update(sample for _, _, sample in gauges)
-        real_textfile(host, now, warnings, gauges)
+        real_textfile(host, now, warnings, gauges, **options)
 
     Site.type, Site.status, notify.write_textfile = typed, status, write_textfile
     fault = play.play(*play.read_sequence(sequence), is_strict=True).fault

@@ -44,7 +44,7 @@ def recovery(world, name):
 def test_without_a_key_the_status_names_the_command_and_the_senior_member(plain):
     _, text, _ = typed(plain, "c", "mesh status")
     assert "warning: recovery is not ready, because the mesh has no recovery key" in text
-    assert "`keel mesh recovery-key FILE` on a," in text
+    assert "Run on a:\n      keel mesh recovery-key FILE\n" in text
     summary = recovery(plain, "a")
     assert (summary["recoverable"], summary["recipient"]) == (False, None)
     type_first(plain, "a", summary["remedy"], "mesh recovery-key")

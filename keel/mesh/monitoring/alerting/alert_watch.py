@@ -245,14 +245,19 @@ def report_silent_tend(host: Host) -> None:
     if last_pass.silent_seconds(host) is not None:
         tended = host.clock.now() - timedelta(seconds=last_pass.seconds_since_tend(host))
         with suppress(KeelError):  # The sync must go on, and the metrics' age raises an alert too.
-            write_textfile(host, tended, [warn(Code.TEND_SILENT)])
+            spec = spec_file.read_or_recover(host)
+            write_textfile(host, tended, [warn(Code.TEND_SILENT)], spec=spec)
 
 
 def write_textfile(
-    host: Host, tended: datetime, warnings: Iterable[Problem], more: Iterable[Gauge] = ()
+    host: Host,
+    tended: datetime,
+    warnings: Iterable[Problem],
+    more: Iterable[Gauge] = (),
+    *,
+    spec: Spec,
 ) -> None:
     """Write the node exporter's textfile, if this node has an exporter."""
-    spec = spec_file.read_or_recover(host)
     if not metrics_file.is_wanted(host, spec):
         return
     gauges = [gauge(TENDED, "When keel mesh etcd tend last finished.", tended.timestamp())]

@@ -137,7 +137,7 @@ def raise_alerts(state: State, failures: Failures) -> StepResult:
     last_pass.stamp(host, host.paths.alerts_checked)
     # The metrics are written last, so that their failure stops no alert.
     try:
-        write_textfile(host, now, warnings, found.gauges)
+        write_textfile(host, now, warnings, found.gauges, spec=state.spec)
     finally:
         _refuse_if_unsent(host, alerts, channels, unit_failed=unit_failed)
     if notices:

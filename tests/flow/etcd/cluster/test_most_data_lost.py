@@ -153,6 +153,7 @@ def test_voters_with_restored_disks_are_no_quorum(tmp_path, newest):
     world.timers(*"abc", seconds=20.0)
     run(world, newest, command(refusal(world, "b", RECOVER)["remedy"], RESET))
     assert_serving(world, "abc")
+    world.etcd.write_logs()  # The files of the reset would look like a restore to a cluster of one.
     for name in "bc":
         run(world, name, "mesh etcd restart")
 
