@@ -1,4 +1,4 @@
-"""Lays out the text of --help for the terminal: wrapped paragraphs and lists of commands."""
+"""Formats the text of --help for the terminal: wrapped paragraphs and lists of commands."""
 
 import re
 import shutil

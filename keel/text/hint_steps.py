@@ -1,4 +1,4 @@
-"""Lays a hint out as numbered steps and cases, with each command on a line of its own.
+"""Formats a hint as numbered steps, with each command on a line of its own.
 
 The input is the hint's text, because that is what the catalog, a stored alert and another member
 have. keel.results.remedy writes every remedy in the same few forms of sentences.
@@ -118,7 +118,7 @@ def lines(hint: str, columns: int = sys.maxsize, *, label: str = "hint:") -> lis
 
 
 def for_stream(note: str, stream: TextIO) -> str:
-    """Lay out the hint that ends an error or a note. A pipe or the journal gets it unchanged."""
+    """Format the hint that ends an error or a note. A pipe or the journal gets it unchanged."""
     head, label, hint = note.rpartition(_NOTE_LABEL)
     columns = wrapping.columns_of(stream)
     if columns is None or not label or "`" not in hint:

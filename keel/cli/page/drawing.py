@@ -1,4 +1,4 @@
-"""Lays out the drawing of the members and their paths. Pure.
+"""Computes the drawing of the members and their paths. Pure.
 
 The members stand on a circle, with this node at the top. Up to nine members are cards, and every
 path is a line. A larger mesh has dots instead of cards, and omits the lines that would hide the

@@ -8,6 +8,8 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.files import load_invites
 from keel.mesh.membership.records import KeyRemoval
 from keel.mesh.recovery.consent import CONSENT_SECONDS
+from keel.mesh.replace import replace as replace_flow
+from keel.results.errors import PeerError
 from tests.flow.arranged import given
 from tests.flow.commands import document
 from tests.flow.held import warned
@@ -116,6 +118,15 @@ def test_an_interrupted_command_keeps_the_consent_until_that_expires(world):
     assert "run it again on b." in error["remedy"]
     world.net.clock.sleep(CONSENT_SECONDS)
     assert list(tokens(replace(world, "c", "a"))) == ["a"]
+
+
+def test_a_command_that_fails_on_another_member_blocks_nobody(world, monkeypatch):
+    def fail(*_):
+        raise PeerError("c", "unreachable", "no response")
+
+    monkeypatch.setattr(replace_flow, "_carry_out", fail)
+    assert attempt(world, "b")[0] != 0
+    assert not any(world.host(name).paths.replace_consent.exists() for name in "bc")
 
 
 def test_the_status_sends_the_operator_to_the_interrupted_command(world):

@@ -105,7 +105,7 @@ def _use_snapshot(node: Node, text: str, request: Request, result: Result) -> Re
     if result.unsearched:  # Their snapshots may have newer values, so they come first.
         names = join_names(result.unsearched)
         text += f". keel could not search all snapshots of {names}"
-        steps.append(Remedy.of(f"start {names} if necessary, and try again"))
+        steps.append(Remedy.of("start any member that is off, and run this command again"))
         why = "if this error remains"
         steps += (run("keel mesh etcd backup list", why, on=name) for name in result.unsearched)
     if result.best:
