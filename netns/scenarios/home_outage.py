@@ -51,6 +51,7 @@ Message = dict[str, Any]
 def run(lab: Lab, report: Report) -> None:
     prepare(lab)
     lab.cut(C)
+    tend(lab, D)  # d still feels well, so it sends a heartbeat, which fails.
     during(lab, report)
     lab.heal(C)
     count_messages(lab, report)
@@ -111,7 +112,8 @@ def count_messages(lab: Lab, report: Report) -> None:
         pages, posts = paged(lab, name), hooked(lab, name)
         for message in posts:
             report.note(f"the webhook has from {name}: {message['text']!r}")
-        report.expect(events(pages) == ["raised", "closed"], f"{name} has paged {events(pages)}")
+        news = [[f"{one['event']} {one['code']}" for one in each["alerts"]] for each in pages]
+        report.expect(events(pages) == ["raised", "closed"], f"{name} has paged {news}")
         code = "site-cut-off" if name in (C, D) else "site-offline"
         report.expect(all(code in one["text"] for one in pages), f"both pages of {name} say {code}")
         is_late = name in (C, D) and events(posts) == ["closed"]

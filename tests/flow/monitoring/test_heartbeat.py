@@ -2,7 +2,10 @@
 
 import pytest
 
+from keel.mesh.monitoring.alerting.alert_state import is_raised
+from keel.mesh.monitoring.alerting.alert_watch import load_alerts
 from keel.mesh.monitoring.observing import heartbeat
+from keel.mesh.monitoring.problems.codes import Code
 from keel.results.errors import Exit
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed
@@ -64,6 +67,14 @@ def test_a_failed_request_is_a_warning_and_does_not_prevent_the_next(world):
     alerts.deaf.clear()
     assert beats(world) == 1
     assert document(world, "a", "mesh status")[1]["warnings"] == []
+
+
+def test_a_stopped_heartbeat_does_not_resolve_the_alert_about_its_failures(world):
+    monitor(world).deaf.add(URL)
+    for status in (0, 0, 0, 2, 2):
+        put_check(world, f"exit {status}")
+        beats(world)
+    assert is_raised(load_alerts(world.host("a")), Code.HEARTBEAT_FAILED)
 
 
 def test_a_test_without_a_channel_says_that_no_alert_left_the_machine(world):

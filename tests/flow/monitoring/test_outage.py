@@ -128,6 +128,27 @@ def test_a_failed_delivery_that_is_noticed_only_after_the_outage_is_no_alert(hea
     assert events(healthy, "c", PAGER) == ["raised", "closed"]
 
 
+@pytest.mark.parametrize("length", [5, 9], ids=["due as it ends", "due while it lasts"])
+def test_a_heartbeat_that_fails_as_the_outage_begins_is_no_alert(healthy, length):
+    url, d = "https://beat.example/", healthy.net.nodes["d"]
+    spec = d.paths.spec.read_text()
+    d.paths.spec.write_text(spec.replace("monitor: {", f"monitor: {{heartbeat: '{url}', "))
+    minutes(healthy, 5)
+    cut_home(healthy)
+    d.alerts.deaf.add(url)
+    healthy.net.clock.sleep(20)
+    d.paths.alerts_checked.unlink()
+    healthy.tend("d")
+    healthy.settle()
+    assert "(heartbeat-failed)" in shown(healthy, "d")
+    minutes(healthy, length)
+    healthy.net.clock.sleep(60)
+    heal_home(healthy)
+    minutes(healthy, 8)
+    assert events(healthy, "d", PAGER) == ["raised", "closed"]
+    assert "heartbeat" not in str(messages(healthy, "d", PAGER))
+
+
 def test_the_status_is_well_as_soon_as_the_link_has_returned(offline):
     assert "(etcd-failed)" in shown(offline, "c")
     heal_home(offline)

@@ -130,6 +130,8 @@ def raise_alerts(state: State, failures: Failures) -> StepResult:
         )
     is_well = seen is not None and seen.health is not verdict.Health.CRITICAL
     heartbeat.note_verdict(host, state.spec, is_well=is_well)
+    if not is_well and not alert_state.is_raised(alerts, Code.HEARTBEAT_FAILED):
+        heartbeat.forget_failure(host)
     unit_failed = False
     if heartbeat.is_due(host) or any(due(alerts, key, now) for key in channels):
         unit_failed = _has_unit_failed(host)

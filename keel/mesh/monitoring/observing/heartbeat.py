@@ -6,6 +6,8 @@ Invariants:
 * Each regular request follows a recent, complete status whose verdict was not critical. So the
   heartbeat also stops if the timers stop, or if the status cannot be collected.
 * A failed request is not a critical problem, because that would prevent the next request.
+* One failed request raises no alert while the heartbeat is stopped, because no retry can follow it.
+  At the start of an outage, a request often fails just before the verdict becomes critical.
 """
 
 from urllib.parse import urlsplit
@@ -38,9 +40,13 @@ def label(url: str) -> str:
 def note_result(host: Host, error: AlertFailed | None) -> None:
     host.files.remove(host.paths.heartbeat_due)
     if error is None:
-        host.files.remove(host.paths.heartbeat_failed)
+        forget_failure(host)
     else:
         store.save_optional(host, host.paths.heartbeat_failed, error.problem.encode())
+
+
+def forget_failure(host: Host) -> None:
+    host.files.remove(host.paths.heartbeat_failed)
 
 
 def last_error(host: Host, spec: Spec) -> str | None:
