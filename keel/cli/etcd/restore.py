@@ -13,7 +13,14 @@ from keel.mesh.etcd.backup import compare as compare_flow, restore as restore_fl
 from keel.mesh.etcd.backup.compare import count_of
 from keel.mesh.etcd.backup.restore import LEASED, OLD_STATE, Survey
 from keel.mesh.etcd.backup.restore_protection import DECLARATIONS, MAX_PREFIX_BYTES
-from keel.mesh.etcd.backup.restore_record import Begun, Request, Scope, shell_word, undo_command
+from keel.mesh.etcd.backup.restore_record import (
+    Begun,
+    Request,
+    Scope,
+    command_for,
+    shell_word,
+    undo_command,
+)
 from keel.mesh.etcd.cluster import non_member
 from keel.mesh.node import store
 from keel.ports import Host
@@ -259,7 +266,10 @@ def _how_to_undo(undo: Path, request: Request, *, is_readable: bool) -> str:
 
 def _still_unfinished(host: Host, begun: Begun) -> str:
     text = f"the interrupted restore of {begun.source} is still unfinished"
-    undo = host.paths.snapshots / begun.undo
+    source, undo = (host.paths.snapshots / name for name in (begun.source, begun.undo))
+    if begun.scope.deleted and host.files.exists(source):  # Its history may reach further back.
+        command = command_for(source, begun.scope, leased_keys=begun.leased_keys)
+        return f"{text}. To recreate any keys that are still missing, run `{command}`"
     if not host.files.exists(undo):
         return text
     command = undo_command(undo, begun.scope, leased_keys=begun.leased_keys)

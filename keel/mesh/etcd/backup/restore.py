@@ -164,7 +164,7 @@ def plan(host: Host, request: Request) -> Plan:
         order = _order(host, node, request, source)
         if undo := restore_record.announce(host, order):
             host.console.say(
-                f"An earlier restore of this file was interrupted. The snapshot {undo} has the"
+                f"An earlier restore of this data was interrupted. The snapshot {undo} has the"
                 " data from before that restore."
             )
         return _check(host, node, request, source).plan()

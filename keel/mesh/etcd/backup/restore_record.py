@@ -2,7 +2,7 @@
 
 Invariants:
 (U1) The snapshot that undoes a restore is recorded on disk before the restore's first write.
-(U2) Until a restore completes, every further restore of the same file and scope in this mesh is
+(U2) Until a restore completes, every further restore of the same data and scope in this mesh is
      undone by that same snapshot. Any other restore is a new restore, and only mentions the
      interrupted one. Another member may have completed the interrupted restore, and the cluster may
      have been in use since.
@@ -91,7 +91,11 @@ class Order(Struct, frozen=True, kw_only=True):
 
     def continues(self, begun: Begun) -> bool:
         """Whether this is the same restore again (U2)."""
-        return (self.source, self.scope) == (begun.source, begun.scope) and self.settles(begun)
+        return self.scope == begun.scope and self._has_same_data(begun) and self.settles(begun)
+
+    def _has_same_data(self, begun: Begun) -> bool:
+        """Every history that has a revision has the same keys before it."""
+        return self.source == begun.source or 0 < self.scope.before == begun.scope.before
 
     def settles(self, begun: Begun) -> bool:
         """Whether this restore completes, undoes or overwrites all work of the other (U4)."""
@@ -102,11 +106,11 @@ class Order(Struct, frozen=True, kw_only=True):
             return False
         if self.scope.only_missing:
             same_keys = replace(self.scope, prefix=prefix) == begun.scope
-            return same_keys and self.source == begun.source
+            return same_keys and self._has_same_data(begun)
         # A later snapshot has the half restored data itself, and so may a file of unknown age.
         taken = TIME_IN_NAME.search(self.source)
         is_from_before = taken is not None and taken[0] + snapshots.DATA <= begun.undo
-        return is_from_before or self.source == begun.source
+        return is_from_before or self._has_same_data(begun)
 
 
 def unfinished(host: Host, mesh: MeshId) -> tuple[Begun, ...]:
@@ -179,6 +183,8 @@ def how_to_settle(host: Host, mesh: MeshId) -> str:
     repeat = f"`keel mesh etcd restore FILE{options}`, where FILE is the path of {begun.source}"
     if host.files.exists(source):
         repeat = f"`{command_for(source, begun.scope, leased_keys=begun.leased_keys)}`"
+    if begun.scope.deleted:
+        repeat += ", which gives missing keys their values of that time"
     sentences = [f"if the restore is still running, wait. To finish the restore, run {repeat}"]
     if host.files.exists(undo):
         command = undo_command(undo, begun.scope, leased_keys=begun.leased_keys)

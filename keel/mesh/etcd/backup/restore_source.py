@@ -6,8 +6,8 @@ read from a snapshot too, which no compaction can shorten during the restore.
 Invariants:
 * A restore from the running etcd's history saves and protects that snapshot before the checks,
   whose hints may lead to a compaction. A dry run saves nothing, nor does a run without differences.
-* Only its own snapshot continues an interrupted restore, and only if the operator names that file.
-  A newer history may be too short, and the old one may be of another incident.
+* Without a file, the history is always the current one, even after an interrupted restore. The
+  saved history of that restore may be of another incident, with older values.
 * A revision outside the history is refused, because the keys of that time would be incomplete.
 """
 
@@ -18,7 +18,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from keel.mesh.etcd.backup import encryption, restore_history, restore_record, retention, snapshots
+from keel.mesh.etcd.backup import encryption, restore_history, retention, snapshots
 from keel.mesh.etcd.backup.compare import differences, one_line, printable
 from keel.mesh.etcd.backup.key_reader import read_all
 from keel.mesh.etcd.backup.restore_protection import DECLARATIONS, Declared, declared
@@ -53,7 +53,6 @@ def opened(host: Host, node: Node, request: Request, *, saves: bool) -> Iterator
                 keys = stack.enter_context(host.open_snapshot(plain, file, selection))
             _require_checksum(request, file, keys)
         else:
-            _refuse_interrupted(host, node, scope)
             with _copy_of_etcd(host) as file:
                 keys = stack.enter_context(host.open_snapshot(file, file, selection))
                 if saves and restore_history.is_enough(scope, keys) and _differs(host, scope, keys):
@@ -64,20 +63,12 @@ def opened(host: Host, node: Node, request: Request, *, saves: bool) -> Iterator
         restore_history.require_revision(host, node, request, keys)
         declarations = declared(keys.with_prefix(DECLARATIONS))
         keys.keep_only(scope.prefix)
-        if request.file and scope.prefix and not len(keys):
+        if scope.prefix and not len(keys):
+            source = "The snapshot" if request.file else "The history"
+            when = f" before revision {scope.before}" if scope.before else ""
             name = one_line(printable(scope.prefix))
-            host.console.say(f"The snapshot has no key that begins with '{name}'.")
+            host.console.say(f"{source} has no key that begins with '{name}'{when}.")
         yield Source(file=file, keys=keys, declarations=declarations)
-
-
-def _refuse_interrupted(host: Host, node: Node, scope: Scope) -> None:
-    interrupted = (begun.scope for begun in restore_record.unfinished(host, node.mesh))
-    if scope.uses_history and scope in interrupted:
-        raise Refused(
-            "restore-unfinished",
-            "a restore with these options has not finished, and continues only from its snapshot",
-            restore_record.how_to_settle(host, node.mesh),
-        )
 
 
 def _differs(host: Host, scope: Scope, keys: SnapshotContent) -> bool:

@@ -99,12 +99,15 @@ def _examine(host: Host, taken: datetime, search: Search) -> Found | None:
     file = snapshots.path(host, taken)
     selection = Selection(
         prefixes=(search.prefix, DECLARATIONS),
-        with_deleted=True,
+        with_deleted=not search.before,
         max_bytes=MAX_NAMES_BYTES,
     )
     with host.open_snapshot(file, file, selection) as keys:
         if search.before:
-            helps = keys.compacted < search.before and any(keys.with_prefix(search.prefix))
+            # An older snapshot without such keys would only delete the present ones.
+            is_older = keys.revision + 1 < search.before
+            has_keys = any(keys.with_prefix(search.prefix))
+            helps = has_keys if is_older else keys.compacted < search.before
             return Found(taken=taken, revision=keys.revision) if helps else None
         missing = _count_missing(host, keys, search.prefix)
         return Found(taken=taken, revision=keys.revision, missing=missing) if missing else None

@@ -141,7 +141,11 @@ def test_a_terminal_asks_before_later_writes_are_reverted(world):
     assert (on_terminal(world, "a", line, "n\n")[0], app(world)[b"app/1"]) == (Exit.REFUSED, b"bad")
 
 
-def test_a_snapshot_without_the_prefix_is_not_offered(world):
+@pytest.mark.parametrize("had_a_key", [False, True])
+def test_a_snapshot_without_the_prefix_is_not_offered(world, had_a_key):
+    if had_a_key:
+        put(world, {b"app/gone": b"temporary"})
+        delete(world, b"app/gone")
     snapshot(world)
     put(world, OLD)
     put(world, NEW)
@@ -159,18 +163,56 @@ def test_before_with_only_missing_leaves_out_an_earlier_deletion(world):
     assert app(world) == {b"app/2": b"old"}
 
 
-def test_an_interrupted_restore_continues_from_its_snapshot_and_only_by_name(world):
+def interrupt_undelete(world):
     keys = fill(world)
     delete(world, *keys)
     interrupt(world, None, scope=Scope(only_missing=True, deleted=True))
     assert 0 < len(cluster(world).data) < len(keys)
+    return keys
+
+
+def finish(world, text):
+    (command,) = re.findall(r"`keel (\S+ \S+ restore \S+ --deleted)`", text)
+    assert document(world, "a", command)[1]["unfinished"] == 0
+
+
+def test_an_interrupted_restore_outlasts_the_history(world):
+    keys = interrupt_undelete(world)
     lose_history(world)
-    status, error = document(world, "a", f"{RESTORE} --deleted")
-    assert (status, error["rule"]) == (Exit.REFUSED, "restore-unfinished")
-    (command,) = re.findall(r"`keel (\S+ \S+ restore \S+ --deleted)`", error["remedy"])
-    assert command in typed(world, "a", "mesh status")[1]
-    _, result = document(world, "a", command)
-    assert (cluster(world).data, result["unfinished"]) == (keys | {b"later": b"write"}, 0)
+    _, error = document(world, "a", f"{RESTORE} --deleted")
+    assert (error["rule"], error["next"][-1]["on"]) == ("restore-history-gone", "this node")
+    (warning,) = document(world, "a", "mesh status")[1]["warnings"]
+    finish(world, warning["remedy"])
+    assert cluster(world).data == keys | {b"later": b"write"}
+
+
+@pytest.mark.parametrize("is_compacted", [False, True])
+def test_an_interrupted_restore_gives_a_later_incident_no_old_values(world, is_compacted):
+    keys = interrupt_undelete(world)
+    if is_compacted:
+        lose_history(world)
+        keys[b"later"] = b"write"
+    newer = dict.fromkeys(sorted(keys)[::2], b"newer")
+    put(world, newer)
+    delete(world, *newer)
+    status, _, notes = typed(world, "a", f"{RESTORE} --deleted")
+    assert (status, newer.items() <= cluster(world).data.items()) == (Exit.DONE, True)
+    finish(world, "\n".join(notes))
+    assert cluster(world).data == keys | newer
+
+
+@pytest.mark.parametrize("only_missing", [False, True])
+def test_the_same_command_completes_an_interrupted_undo_of_a_write(world, only_missing):
+    keys = fill(world)
+    revision = delete(world, *keys)
+    interrupt(world, None, scope=Scope(before=revision, only_missing=only_missing))
+    assert 0 < len(cluster(world).data) < len(keys)
+    world.net.clock.sleep(5)
+    line = f"{RESTORE} --before {revision}" + " --only-missing" * only_missing
+    _, result = document(world, "a", line)
+    assert (cluster(world).data, result["unfinished"]) == (keys, 0)
+    typed(world, "a", f"{RESTORE} {result['before']}")
+    assert cluster(world).data == {}
 
 
 @pytest.mark.usefixtures("mistake")
@@ -178,6 +220,7 @@ def test_a_wrong_prefix_leaves_no_snapshot(world):
     before = files(world)
     assert typed(world, "a", f"{RESTORE} --deleted --prefix typo/")[0] == Exit.DONE
     assert files(world) == before
+    assert "The history has no key that begins with 'typo/'." in world.host("a").console.said
 
 
 def test_protected_keys_hide_no_snapshot(world):
