@@ -17,7 +17,7 @@ from keel.mesh.etcd.backup.restore_record import (
     Begun,
     Request,
     Scope,
-    command_for,
+    how_to_finish,
     shell_word,
     undo_command,
 )
@@ -266,10 +266,9 @@ def _how_to_undo(undo: Path, request: Request, *, is_readable: bool) -> str:
 
 def _still_unfinished(host: Host, begun: Begun) -> str:
     text = f"the interrupted restore of {begun.source} is still unfinished"
-    source, undo = (host.paths.snapshots / name for name in (begun.source, begun.undo))
-    if begun.scope.deleted and host.files.exists(source):  # Its history may reach further back.
-        command = command_for(source, begun.scope, leased_keys=begun.leased_keys)
-        return f"{text}. To recreate any keys that are still missing, run `{command}`"
+    if begun.scope.deleted:
+        return f"{text}. To finish it, run {how_to_finish(host, begun)}"
+    undo = host.paths.snapshots / begun.undo
     if not host.files.exists(undo):
         return text
     command = undo_command(undo, begun.scope, leased_keys=begun.leased_keys)

@@ -55,6 +55,7 @@ from keel.mesh.etcd.backup.restore_record import Begun, Order, Request, Scope
 from keel.mesh.etcd.backup.restore_source import Source
 from keel.mesh.etcd.backup.restore_writes import Writer
 from keel.mesh.etcd.backup.retries import RETRY_SECONDS, retried
+from keel.mesh.etcd.backup.snapshot_search import has_no_missing_key
 from keel.mesh.etcdstate.remedies import PATRONI_STEPS
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
@@ -185,9 +186,9 @@ def restore(host: Host, request: Request, confirm: Callable[[Survey], bool]) -> 
         # A program may have declared a prefix while the operator read the question.
         order = retried(host.clock, partial(_order, host, node, request, source))
         begun = restore_record.unfinished(host, node.mesh)
-        unfinished = tuple(one for one in begun if not order.settles(one))
-        has_work = expected.writes > 0 or unfinished != begun
+        has_work = expected.writes > 0 or any(map(order.settles, begun))
         if expected.is_partial and not has_work:
+            unfinished = _left_unfinished(host, node)
             return Restored(
                 survey=expected, undo=None, interrupted=None, can_undo=False, unfinished=unfinished
             )
@@ -215,6 +216,7 @@ def restore(host: Host, request: Request, confirm: Callable[[Survey], bool]) -> 
             restore_record.complete(host, order, undo, current)
         else:
             snapshots.protect(host, protected)
+        unfinished = _left_unfinished(host, node)
     survey = done if expected.writes else expected
     return Restored(
         survey=survey,
@@ -223,6 +225,14 @@ def restore(host: Host, request: Request, confirm: Callable[[Survey], bool]) -> 
         can_undo=not _problem(host, undo),
         unfinished=unfinished,
     )
+
+
+def _left_unfinished(host: Host, node: Node) -> tuple[Begun, ...]:
+    """Forget each interrupted restore of deleted keys whose keys are all back. Return the rest."""
+    for begun in restore_record.unfinished(host, node.mesh):
+        if begun.scope.deleted and has_no_missing_key(host, begun.source, begun.scope.prefix):
+            restore_record.forget(host, node.mesh, begun)
+    return restore_record.unfinished(host, node.mesh)
 
 
 def _order(host: Host, node: Node, request: Request, source: Source) -> Order:

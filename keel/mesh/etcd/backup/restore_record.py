@@ -8,7 +8,8 @@ Invariants:
      have been in use since.
 (U3) The snapshot that undoes a restore is never deleted before a later restore has completed.
 (U4) An interrupted restore keeps its record, its file and the snapshot that undoes it, until a
-     restore completes that leaves none of its keys half restored (`Order.settles`).
+     restore completes that leaves none of its keys half restored (`Order.settles`). A
+     restore of deleted keys is also over once none of its keys is missing.
 
 `begin` protects the snapshot before it writes the record, so a record never names a snapshot that
 keel may delete.
@@ -146,7 +147,8 @@ def announce(host: Host, order: Order) -> Path | None:
         elif order.continues(begun):
             continued = continued or undo
         else:
-            stays = "" if order.settles(begun) else " This command does not finish that restore."
+            may_finish = order.settles(begun) or (order.scope.deleted and begun.scope.deleted)
+            stays = "" if may_finish else " This command does not finish that restore."
             host.console.say(
                 f"{_started(begun)} and was interrupted. The snapshot {undo} has the data from"
                 f" before that restore.{stays}"
@@ -178,18 +180,22 @@ def how_to_settle(host: Host, mesh: MeshId) -> str:
     if not restores:  # The restore has just completed.
         return "run `keel mesh status` again"
     begun = restores[-1]
-    source, undo = (host.paths.snapshots / name for name in (begun.source, begun.undo))
-    options = _options(begun.scope, leased_keys=begun.leased_keys)
-    repeat = f"`keel mesh etcd restore FILE{options}`, where FILE is the path of {begun.source}"
-    if host.files.exists(source):
-        repeat = f"`{command_for(source, begun.scope, leased_keys=begun.leased_keys)}`"
-    if begun.scope.deleted:
-        repeat += ", which gives missing keys their values of that time"
+    undo, repeat = host.paths.snapshots / begun.undo, how_to_finish(host, begun)
     sentences = [f"if the restore is still running, wait. To finish the restore, run {repeat}"]
     if host.files.exists(undo):
         command = undo_command(undo, begun.scope, leased_keys=begun.leased_keys)
         sentences.append(f"If it was a mistake, run `{command}`, which also reverts later writes")
     return ". ".join((*sentences, f"If another member has completed the restore, or {keep}"))
+
+
+def how_to_finish(host: Host, begun: Begun) -> str:
+    source = host.paths.snapshots / begun.source
+    if not host.files.exists(source):
+        options = _options(begun.scope, leased_keys=begun.leased_keys)
+        return f"`keel mesh etcd restore FILE{options}`, where FILE is the path of {begun.source}"
+    # Deleted keys may have had newer values since. Without a file, the restore looks for those.
+    file = None if begun.scope.deleted else source
+    return f"`{command_for(file, begun.scope, leased_keys=begun.leased_keys)}`"
 
 
 def refuse_leaving(host: Host, mesh: MeshId) -> None:
@@ -258,6 +264,11 @@ def complete(host: Host, order: Order, *kept: Path) -> None:
     needed = {one.undo for one in restores} | {one.source for one in remaining}
     snapshots.protect(host, needed | {snapshot.name for snapshot in kept})
     _save(host, remaining)
+
+
+def forget(host: Host, mesh: MeshId, finished: Begun) -> None:
+    """Remove one record. Its snapshots stay protected until the next restore completes (U3)."""
+    _save(host, [one for one in unfinished(host, mesh) if one != finished])
 
 
 def _save(host: Host, restores: Sequence[Begun]) -> None:

@@ -7,6 +7,8 @@ Invariants:
 * The channel does this work, so it limits its memory, and opens no snapshot after SEARCH_SECONDS.
 """
 
+import math
+from collections.abc import Iterable, Iterator
 from datetime import datetime
 from functools import partial
 from itertools import chain
@@ -17,14 +19,15 @@ from msgspec import Struct
 from keel.mesh.channel import rpc
 from keel.mesh.channel.handler_types import Request
 from keel.mesh.etcd.backup import snapshots
-from keel.mesh.etcd.backup.compare import differences
+from keel.mesh.etcd.backup.compare import Change, differences
 from keel.mesh.etcd.backup.key_reader import read_all
 from keel.mesh.etcd.backup.restore_protection import DECLARATIONS, Protection, declared
 from keel.mesh.etcd.ca.health_probe import capable_others
 from keel.mesh.membership.records import SNAPSHOT_SEARCH
 from keel.mesh.node.store import Node
 from keel.ports import Deadline, Host
-from keel.ports.snapshots import Selection, SnapshotContent
+from keel.ports.etcd import KeyValue
+from keel.ports.snapshots import Selection
 from keel.results.errors import KeelError
 from keel.values.types import LOCALHOST
 
@@ -58,7 +61,11 @@ class Result(Struct, frozen=True, kw_only=True):
 
 
 def everywhere(host: Host, node: Node, search: Search) -> Result:
-    """The best snapshot is the one with the highest revision, because clocks may differ."""
+    """The best snapshot is the one with the highest revision, because clocks may differ.
+
+    All snapshots that reach `before` are equally good. This member's then comes first, because
+    only this member can continue a restore that was interrupted here.
+    """
     host.console.waiting("Searching the members' snapshots")
     answers = {node.name: _search_here(host, search)}
     others = capable_others(node)
@@ -71,8 +78,9 @@ def everywhere(host: Host, node: Node, search: Search) -> Result:
         for name, answer in answers.items()
         if answer.found
     ]
+    enough = search.before - 1 if search.before else math.inf
     return Result(
-        best=max(candidates, key=lambda candidate: candidate[2].revision, default=None),
+        best=max(candidates, key=lambda one: min(one[2].revision, enough), default=None),
         unsearched=tuple(name for name, answer in answers.items() if not answer.is_complete),
     )
 
@@ -95,29 +103,43 @@ def _search_here(host: Host, search: Search) -> Answer:
     return Answer(is_complete=is_complete)
 
 
+def has_no_missing_key(host: Host, name: str, prefix: bytes) -> bool:
+    """Return False also if this member has no readable snapshot with that name."""
+    times = (one.taken for one in snapshots.stored(host))
+    taken = next((time for time in times if snapshots.path(host, time).name == name), None)
+    try:
+        return taken is not None and _examine(host, taken, Search(prefix=prefix)) is None
+    except KeelError:
+        return False
+
+
 def _examine(host: Host, taken: datetime, search: Search) -> Found | None:
-    file = snapshots.path(host, taken)
+    file, prefix = snapshots.path(host, taken), search.prefix
     selection = Selection(
-        prefixes=(search.prefix, DECLARATIONS),
+        prefixes=(prefix, DECLARATIONS),
+        before=search.before,
         with_deleted=not search.before,
         max_bytes=MAX_NAMES_BYTES,
     )
+    etcd = host.etcd_at(LOCALHOST)
+    live = partial(read_all, etcd, host.clock, etcd.count_keys().revision, or_newer=True)
     with host.open_snapshot(file, file, selection) as keys:
+        declarations = declared(chain(keys.with_prefix(DECLARATIONS), live(prefix=DECLARATIONS)))
+        protection = Protection(declarations, prefix)
         if search.before:
-            # An older snapshot without such keys would only delete the present ones.
-            is_older = keys.revision + 1 < search.before
-            has_keys = any(keys.with_prefix(search.prefix))
-            helps = has_keys if is_older else keys.compacted < search.before
+            # A snapshot without a key to restore would only delete the present ones.
+            has_keys = any(_recreated(keys.with_prefix(prefix), (), protection))
+            helps = has_keys and keys.compacted < search.before
             return Found(taken=taken, revision=keys.revision) if helps else None
-        missing = _count_missing(host, keys, search.prefix)
+        missing = sum(
+            1 for _ in _recreated(keys.with_prefix(prefix), live(prefix=prefix), protection)
+        )
         return Found(taken=taken, revision=keys.revision, missing=missing) if missing else None
 
 
-def _count_missing(host: Host, keys: SnapshotContent, prefix: bytes) -> int:
-    """Count the keys that a restore would recreate."""
-    etcd = host.etcd_at(LOCALHOST)
-    live = partial(read_all, etcd, host.clock, etcd.count_keys().revision, or_newer=True)
-    declarations = declared(chain(keys.with_prefix(DECLARATIONS), live(prefix=DECLARATIONS)))
-    protection = Protection(declarations, prefix)
-    changes = differences(keys.with_prefix(prefix), live(prefix=prefix))
-    return sum(not (one.now or one.leased or protection.against(one)) for one in changes)
+def _recreated(
+    then: Iterable[KeyValue], now: Iterable[KeyValue], protection: Protection
+) -> Iterator[Change]:
+    """Yield the keys that a restore would recreate."""
+    changes = differences(then, now)
+    return (one for one in changes if not (one.now or one.leased or protection.against(one)))

@@ -141,11 +141,15 @@ def test_a_terminal_asks_before_later_writes_are_reverted(world):
     assert (on_terminal(world, "a", line, "n\n")[0], app(world)[b"app/1"]) == (Exit.REFUSED, b"bad")
 
 
-@pytest.mark.parametrize("had_a_key", [False, True])
-def test_a_snapshot_without_the_prefix_is_not_offered(world, had_a_key):
-    if had_a_key:
-        put(world, {b"app/gone": b"temporary"})
-        delete(world, b"app/gone")
+@pytest.mark.parametrize("only_key", [None, "deleted", "leased", "protected"])
+def test_a_snapshot_without_the_prefix_is_not_offered(world, only_key):
+    etcd(world).grant_lease(7, 600)
+    if only_key:
+        put(world, {b"app/lock": b"held"}, lease=7 if only_key == "leased" else 0)
+    if only_key == "deleted":
+        delete(world, b"app/lock")
+    elif only_key == "protected":
+        put(world, {b"/keel/protected/lock": b"app/lock"})
     snapshot(world)
     put(world, OLD)
     put(world, NEW)
@@ -171,34 +175,75 @@ def interrupt_undelete(world):
     return keys
 
 
-def finish(world, text):
-    (command,) = re.findall(r"`keel (\S+ \S+ restore \S+ --deleted)`", text)
-    assert document(world, "a", command)[1]["unfinished"] == 0
+def follow_to_the_end(world):
+    """Type each command that keel advises, until no restore is unfinished."""
+    (warning,) = document(world, "a", "mesh status")[1]["warnings"]
+    line = re.findall("run `keel (.*?)`", warning["remedy"])[0]
+    for _ in range(4):
+        status, _, notes = typed(world, "a", line)
+        if status == Exit.REFUSED:
+            step = document(world, "a", line)[1]["next"][-1]
+            line = step["command"].removeprefix("keel ").removesuffix(" --dry-run")
+        elif advised := re.findall("To finish it, run `keel (.*?)`", "\n".join(notes)):
+            line = advised[0]
+        else:
+            assert (status, document(world, "a", "mesh status")[1]["warnings"]) == (Exit.DONE, [])
+            return
+    pytest.fail("the hints lead in a circle")
+
+
+def test_the_same_command_completes_an_interrupted_restore_of_deleted_keys(world):
+    put(world, {b"temporary": b"deleted on purpose"})
+    snapshot(world)
+    delete(world, b"temporary")
+    lose_history(world)
+    keys = interrupt_undelete(world)
+    _, result = document(world, "a", f"{RESTORE} --deleted")
+    assert (cluster(world).data, result["unfinished"]) == (keys, 0)
+    assert document(world, "a", "mesh status")[1]["warnings"] == []
+
+
+def test_a_restore_that_another_member_has_completed_is_forgotten(world):
+    interrupt_undelete(world)
+    typed(world, "b", f"{RESTORE} --deleted")
+    assert document(world, "a", f"{RESTORE} --deleted")[1]["unfinished"] == 0
 
 
 def test_an_interrupted_restore_outlasts_the_history(world):
     keys = interrupt_undelete(world)
     lose_history(world)
-    _, error = document(world, "a", f"{RESTORE} --deleted")
-    assert (error["rule"], error["next"][-1]["on"]) == ("restore-history-gone", "this node")
-    (warning,) = document(world, "a", "mesh status")[1]["warnings"]
-    finish(world, warning["remedy"])
+    follow_to_the_end(world)
     assert cluster(world).data == keys | {b"later": b"write"}
 
 
-@pytest.mark.parametrize("is_compacted", [False, True])
-def test_an_interrupted_restore_gives_a_later_incident_no_old_values(world, is_compacted):
+@pytest.mark.parametrize("kept_in", ["the history", "a snapshot", "an interrupted restore"])
+def test_an_interrupted_restore_gives_a_later_incident_no_old_values(world, kept_in):
     keys = interrupt_undelete(world)
-    if is_compacted:
-        lose_history(world)
-        keys[b"later"] = b"write"
-    newer = dict.fromkeys(sorted(keys)[::2], b"newer")
+    newer = dict.fromkeys(sorted(keys)[10:], b"newer")
     put(world, newer)
     delete(world, *newer)
-    status, _, notes = typed(world, "a", f"{RESTORE} --deleted")
-    assert (status, newer.items() <= cluster(world).data.items()) == (Exit.DONE, True)
-    finish(world, "\n".join(notes))
+    world.net.clock.sleep(5)
+    if kept_in == "a snapshot":
+        snapshot(world)
+    elif kept_in == "an interrupted restore":
+        interrupt(world, None, scope=Scope(only_missing=True, deleted=True))
+    if kept_in != "the history":
+        lose_history(world)
+        delete(world, b"later")  # The current history has something to recreate.
+        keys[b"later"] = b"write"
+    follow_to_the_end(world)
     assert cluster(world).data == keys | newer
+
+
+def test_the_member_of_an_interrupted_restore_prefers_its_own_snapshot(world):
+    revision = delete(world, *fill(world))
+    interrupt(world, None, scope=Scope(before=revision))
+    put(world, {b"newer": b"write"})
+    snapshots.take(world.host("b"))
+    lose_history(world)
+    _, error = document(world, "a", f"{RESTORE} --before {revision}")
+    assert follow(world, error, on="this node") == Exit.DONE
+    assert document(world, "a", "mesh status")[1]["warnings"] == []
 
 
 @pytest.mark.parametrize("only_missing", [False, True])
