@@ -266,7 +266,7 @@ def _how_to_undo(undo: Path, request: Request, *, is_readable: bool) -> str:
 
 def _still_unfinished(host: Host, begun: Begun) -> str:
     text = f"the interrupted restore of {begun.source} is still unfinished"
-    if begun.scope.deleted:
+    if begun.wants_last_values:
         return f"{text}. To finish it, run {how_to_finish(host, begun)}"
     undo = host.paths.snapshots / begun.undo
     if not host.files.exists(undo):

@@ -55,7 +55,7 @@ from keel.mesh.etcd.backup.restore_record import Begun, Order, Request, Scope
 from keel.mesh.etcd.backup.restore_source import Source
 from keel.mesh.etcd.backup.restore_writes import Writer
 from keel.mesh.etcd.backup.retries import RETRY_SECONDS, retried
-from keel.mesh.etcd.backup.snapshot_search import has_no_missing_key
+from keel.mesh.etcd.backup.snapshot_search import Search, is_useless
 from keel.mesh.etcdstate.remedies import PATRONI_STEPS
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
@@ -230,7 +230,8 @@ def restore(host: Host, request: Request, confirm: Callable[[Survey], bool]) -> 
 def _left_unfinished(host: Host, node: Node) -> tuple[Begun, ...]:
     """Forget each interrupted restore of deleted keys whose keys are all back. Return the rest."""
     for begun in restore_record.unfinished(host, node.mesh):
-        if begun.scope.deleted and has_no_missing_key(host, begun.source, begun.scope.prefix):
+        search = Search(prefix=begun.scope.prefix, leased_keys=begun.leased_keys)
+        if begun.wants_last_values and is_useless(host, begun.source, search):
             restore_record.forget(host, node.mesh, begun)
     return restore_record.unfinished(host, node.mesh)
 
@@ -247,6 +248,7 @@ def _order(host: Host, node: Node, request: Request, source: Source) -> Order:
         source=source.file.name,
         scope=request.scope,
         leased_keys=request.leased_keys,
+        wants_last_values=request.scope.deleted and request.file is None,
         protection=Protection(source.declarations | declared(in_cluster), request.scope.prefix),
     )
 

@@ -83,16 +83,16 @@ def require_revision(host: Host, node: Node, request: Request, keys: SnapshotCon
             f" and ends at {keys.revision}",
             run(command_for(None, Scope(prefix=scope.prefix)), "to list the cluster's last writes"),
         )
-    result = snapshot_search.everywhere(
-        host, node, Search(prefix=scope.prefix, before=scope.before)
-    )
+    search = Search(prefix=scope.prefix, before=scope.before, leased_keys=request.leased_keys)
+    result = snapshot_search.everywhere(host, node, search)
     text = f"etcd's history reaches back only to revision {keys.compacted + 1}"
     raise _use_snapshot(node, text, request, result)
 
 
 def require_no_older_deletion(host: Host, node: Node, request: Request) -> None:
     """etcd's history has nothing to recreate. Raise Refused if a snapshot may have something."""
-    result = snapshot_search.everywhere(host, node, Search(prefix=request.scope.prefix))
+    search = Search(prefix=request.scope.prefix, leased_keys=request.leased_keys)
+    result = snapshot_search.everywhere(host, node, search)
     if result.best or result.unsearched:
         text = f"etcd's recent history has no deleted key{_within(request.scope)} to recreate"
         raise _use_snapshot(node, text, request, result)

@@ -9,7 +9,7 @@ Invariants:
 (U3) The snapshot that undoes a restore is never deleted before a later restore has completed.
 (U4) An interrupted restore keeps its record, its file and the snapshot that undoes it, until a
      restore completes that leaves none of its keys half restored (`Order.settles`). A
-     restore of deleted keys is also over once none of its keys is missing.
+     restore that wants the last values is also over once none of its keys is missing.
 
 `begin` protects the snapshot before it writes the record, so a record never names a snapshot that
 keel may delete.
@@ -73,6 +73,8 @@ class Begun(StateRecord, frozen=True, kw_only=True):
     time: datetime
     scope: Scope = field(default_factory=Scope)
     leased_keys: bool = False
+    wants_last_values: bool = False
+    """The command had --deleted and no file. So newer values are better than those of `source`."""
 
 
 class UnfinishedRestore(Begun, frozen=True, kw_only=True):
@@ -88,6 +90,7 @@ class Order(Struct, frozen=True, kw_only=True):
     source: str
     scope: Scope
     leased_keys: bool
+    wants_last_values: bool
     protection: Protection
 
     def continues(self, begun: Begun) -> bool:
@@ -147,7 +150,7 @@ def announce(host: Host, order: Order) -> Path | None:
         elif order.continues(begun):
             continued = continued or undo
         else:
-            may_finish = order.settles(begun) or (order.scope.deleted and begun.scope.deleted)
+            may_finish = order.settles(begun) or (order.scope.deleted and begun.wants_last_values)
             stays = "" if may_finish else " This command does not finish that restore."
             host.console.say(
                 f"{_started(begun)} and was interrupted. The snapshot {undo} has the data from"
@@ -193,8 +196,7 @@ def how_to_finish(host: Host, begun: Begun) -> str:
     if not host.files.exists(source):
         options = _options(begun.scope, leased_keys=begun.leased_keys)
         return f"`keel mesh etcd restore FILE{options}`, where FILE is the path of {begun.source}"
-    # Deleted keys may have had newer values since. Without a file, the restore looks for those.
-    file = None if begun.scope.deleted else source
+    file = None if begun.wants_last_values else source
     return f"`{command_for(file, begun.scope, leased_keys=begun.leased_keys)}`"
 
 
@@ -250,6 +252,7 @@ def begin(host: Host, order: Order, undo: Path) -> None:
         time=host.clock.now().replace(microsecond=0),
         scope=order.scope,
         leased_keys=order.leased_keys,
+        wants_last_values=order.wants_last_values,
     )
     _save(host, [*(one for one in restores if not order.continues(one)), begun])
 

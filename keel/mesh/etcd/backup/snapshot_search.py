@@ -8,7 +8,6 @@ Invariants:
 """
 
 import math
-from collections.abc import Iterable, Iterator
 from datetime import datetime
 from functools import partial
 from itertools import chain
@@ -19,14 +18,13 @@ from msgspec import Struct
 from keel.mesh.channel import rpc
 from keel.mesh.channel.handler_types import Request
 from keel.mesh.etcd.backup import snapshots
-from keel.mesh.etcd.backup.compare import Change, differences
+from keel.mesh.etcd.backup.compare import differences
 from keel.mesh.etcd.backup.key_reader import read_all
 from keel.mesh.etcd.backup.restore_protection import DECLARATIONS, Protection, declared
 from keel.mesh.etcd.ca.health_probe import capable_others
 from keel.mesh.membership.records import SNAPSHOT_SEARCH
 from keel.mesh.node.store import Node
 from keel.ports import Deadline, Host
-from keel.ports.etcd import KeyValue
 from keel.ports.snapshots import Selection
 from keel.results.errors import KeelError
 from keel.values.types import LOCALHOST
@@ -40,13 +38,14 @@ class Search(Struct, frozen=True, kw_only=True):
 
     prefix: bytes = b""
     before: int = 0
+    leased_keys: bool = False
 
 
 class Found(Struct, frozen=True, kw_only=True):
     taken: datetime
     revision: int
     missing: int = 0
-    """The number of keys that a restore of the snapshot would recreate."""
+    """Without `before`, the number of keys that a restore of the snapshot would recreate."""
 
 
 class Answer(Struct, frozen=True, kw_only=True):
@@ -103,12 +102,12 @@ def _search_here(host: Host, search: Search) -> Answer:
     return Answer(is_complete=is_complete)
 
 
-def has_no_missing_key(host: Host, name: str, prefix: bytes) -> bool:
-    """Return False also if this member has no readable snapshot with that name."""
+def is_useless(host: Host, name: str, search: Search) -> bool:
+    """Whether this member can read the snapshot with that name, and it has nothing to offer."""
     times = (one.taken for one in snapshots.stored(host))
     taken = next((time for time in times if snapshots.path(host, time).name == name), None)
     try:
-        return taken is not None and _examine(host, taken, Search(prefix=prefix)) is None
+        return taken is not None and _examine(host, taken, search) is None
     except KeelError:
         return False
 
@@ -116,30 +115,20 @@ def has_no_missing_key(host: Host, name: str, prefix: bytes) -> bool:
 def _examine(host: Host, taken: datetime, search: Search) -> Found | None:
     file, prefix = snapshots.path(host, taken), search.prefix
     selection = Selection(
-        prefixes=(prefix, DECLARATIONS),
-        before=search.before,
-        with_deleted=not search.before,
-        max_bytes=MAX_NAMES_BYTES,
+        prefixes=(prefix, DECLARATIONS), with_deleted=not search.before, max_bytes=MAX_NAMES_BYTES
     )
     etcd = host.etcd_at(LOCALHOST)
     live = partial(read_all, etcd, host.clock, etcd.count_keys().revision, or_newer=True)
     with host.open_snapshot(file, file, selection) as keys:
+        if search.before and search.before <= keys.revision + 1:
+            is_exact = keys.compacted < search.before
+            return Found(taken=taken, revision=keys.revision) if is_exact else None
         declarations = declared(chain(keys.with_prefix(DECLARATIONS), live(prefix=DECLARATIONS)))
         protection = Protection(declarations, prefix)
-        if search.before:
-            # A snapshot without a key to restore would only delete the present ones.
-            has_keys = any(_recreated(keys.with_prefix(prefix), (), protection))
-            helps = has_keys and keys.compacted < search.before
-            return Found(taken=taken, revision=keys.revision) if helps else None
+        # For `before`, every key counts. A snapshot without any would only delete the present ones.
+        present = () if search.before else live(prefix=prefix)
         missing = sum(
-            1 for _ in _recreated(keys.with_prefix(prefix), live(prefix=prefix), protection)
+            not (one.now or (one.leased and not search.leased_keys) or protection.against(one))
+            for one in differences(keys.with_prefix(prefix), present)
         )
         return Found(taken=taken, revision=keys.revision, missing=missing) if missing else None
-
-
-def _recreated(
-    then: Iterable[KeyValue], now: Iterable[KeyValue], protection: Protection
-) -> Iterator[Change]:
-    """Yield the keys that a restore would recreate."""
-    changes = differences(then, now)
-    return (one for one in changes if not (one.now or one.leased or protection.against(one)))

@@ -235,6 +235,40 @@ def test_an_interrupted_restore_gives_a_later_incident_no_old_values(world, kept
     assert cluster(world).data == keys | newer
 
 
+def test_an_interrupted_restore_of_a_chosen_file_continues_with_that_file(world):
+    keys = fill(world)
+    file = snapshot(world)
+    put(world, dict.fromkeys(keys, b"junk"))
+    delete(world, *keys)
+    interrupt(world, file, scope=Scope(only_missing=True, deleted=True))
+    follow_to_the_end(world)
+    assert cluster(world).data == keys
+
+
+def test_an_interrupted_restore_of_leased_keys_outlasts_the_history(world):
+    etcd(world).grant_lease(7, 7200)
+    keys = fill(world)
+    put(world, keys, lease=7)
+    delete(world, *keys)
+    interrupt(world, None, leased_keys=True, scope=Scope(only_missing=True, deleted=True))
+    assert len(cluster(world).data) < len(keys)
+    lose_history(world)
+    follow_to_the_end(world)
+    assert cluster(world).data == keys | {b"later": b"write"}
+
+
+def test_a_snapshot_that_shows_an_empty_prefix_before_the_revision_is_the_best(world):
+    put(world, OLD)
+    snapshot(world)
+    delete(world, *OLD)
+    put(world, NEW)
+    revision = cluster(world).revision
+    snapshots.take(world.host("b"))
+    lose_history(world)
+    _, error = document(world, "a", f"{RESTORE} --prefix app/ --before {revision}")
+    assert (follow(world, error, on="b"), app(world)) == (Exit.DONE, {})
+
+
 def test_the_member_of_an_interrupted_restore_prefers_its_own_snapshot(world):
     revision = delete(world, *fill(world))
     interrupt(world, None, scope=Scope(before=revision))
