@@ -139,9 +139,20 @@ def hooked(lab: Lab, name: Name) -> list[Message]:
     return [message for message in map(json.loads, lines) if message["node"] == name]
 
 
+def whole_log(lab: Lab, name: Name, *options: str) -> str:
+    """After an outage, a member refuses requests until its next sync, and the log says so."""
+    argv = ["keel", "mesh", "log", "--since", "1h"]
+    lab.wait(
+        lambda: "could not fetch" not in lab.exec(name, argv).stderr,
+        PATIENCE_SECONDS,
+        "every member's part of the log",
+    )
+    return lab.exec(name, [*argv, *options]).stdout
+
+
 def read_log(lab: Lab, report: Report) -> None:
     for name in (A, C):
-        text = lab.exec(name, ["keel", "mesh", "log", "--since", "1h"]).stdout
+        text = whole_log(lab, name)
         report.note(f"the log on {name}:\n{text}")
         lasting = [line for line in text.splitlines()[1:] if line.split()[3] != "-"]
         outage = "the site of c and d was running, but cut off from a and b; etcd kept serving"
@@ -163,7 +174,7 @@ def brief_cut(lab: Lab, report: Report) -> None:
     for name in (A, C, D):
         lab.exec(name, ["systemctl", "start", *timers])
     tend(lab, B)
-    document = json.loads(lab.exec(A, ["keel", "mesh", "log", "--since", "1h", "--json"]).stdout)
+    document = json.loads(whole_log(lab, A, "--json"))
     texts = [line["text"] for line in document["timeline"]]
     is_reported = any(re.match("b (ha[ds] no contact|(is|was) running, but cut)", t) for t in texts)
     blamed = [text for text in texts if re.search("(is|are|was|were) down|no quorum", text)]
