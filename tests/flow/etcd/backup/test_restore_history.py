@@ -253,8 +253,16 @@ def test_an_interrupted_restore_of_leased_keys_outlasts_the_history(world):
     interrupt(world, None, leased_keys=True, scope=Scope(only_missing=True, deleted=True))
     assert len(cluster(world).data) < len(keys)
     lose_history(world)
+    delete(world, b"later")  # The current history has something to recreate.
+    assert document(world, "a", f"{RESTORE} --deleted")[1]["unfinished"] == 1
     follow_to_the_end(world)
     assert cluster(world).data == keys | {b"later": b"write"}
+
+
+def test_an_interrupted_restore_stays_unfinished_if_its_snapshot_cannot_be_read(world, monkeypatch):
+    interrupt_undelete(world)
+    monkeypatch.setattr(snapshot_search, "MAX_NAMES_BYTES", 300)
+    assert document(world, "a", f"{RESTORE} --deleted")[1]["unfinished"] == 1
 
 
 def test_a_snapshot_that_shows_an_empty_prefix_before_the_revision_is_the_best(world):
